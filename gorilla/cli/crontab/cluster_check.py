@@ -3,7 +3,6 @@
 import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from itertools import islice
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab
@@ -13,6 +12,7 @@ from gorilla.cli.crontab.job_names import split_digest
 from gorilla.cli.crontab.line_jobs import Job
 from gorilla.cli.crontab.marks import ACCEPT_MARK, is_accepted
 from gorilla.cli.crontab.notifier_check import Notifier
+from gorilla.cli.crontab.surroundings import Surroundings
 from gorilla.cli.crontab.time_fields import identify_schedule
 from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.settings import Settings
@@ -21,7 +21,7 @@ from gorilla.client.errors import GorillaError
 from gorilla.text.shell import shell_join
 from gorilla.wire.access import CallerBody, GrantBody
 from gorilla.wire.cluster import ClusterBody
-from gorilla.wire.jobs import JobBody, ScheduleBody
+from gorilla.wire.jobs import JobBody, ScheduleBody, ScheduleMachineBody
 from gorilla.wire.names import to_nfc
 
 DEADLINE_S_DEFAULT: Final = 5.0
@@ -53,7 +53,7 @@ class Connection(NamedTuple):
     def list_known_schedules(self, name: str) -> list[ScheduleBody]:
         """Return a job's schedules that no other schedule has replaced."""
         known = self.known.get(to_nfc(name))
-        return [one for one in known.schedules if not one.replaced_by] if known else []
+        return list_live_schedules(known) if known else []
 
     def find_known_schedule(self, job: Job) -> ScheduleBody | None:
         """Return the line's schedule as the cluster knows it, in any spelling."""
@@ -194,9 +194,8 @@ class ClusterCheck:
             if to_nfc(job.name) in connection.known or is_accepted(self._crontab, job.line):
                 continue
             similar = by_stem.get(stem, ()) if (stem := split_digest(job.name)[0]) else ()
-            namesakes = (one for one in similar if differ_only_in_digest(one.resource, job.name))
-            if shown := list(islice(namesakes, _NAMESAKES_SHOWN_MAX)):
-                self.doubts.append(_doubt_edit(job, shown))
+            if namesakes := [known for known in similar if _may_be_edit_of(job, known)]:
+                self.doubts.append(_doubt_edit(job, namesakes[:_NAMESAKES_SHOWN_MAX]))
 
 
 def create_client(settings: Settings, deadline_s: float) -> Client:
@@ -209,6 +208,35 @@ def create_client(settings: Settings, deadline_s: float) -> Client:
         key_file=settings.text("key_file"),
         deadline_s=deadline_s,
     )
+
+
+def list_live_schedules(job: JobBody) -> list[ScheduleBody]:
+    return [schedule for schedule in job.schedules if not schedule.replaced_by]
+
+
+def list_own_entries(
+    schedule: ScheduleBody, machine: str, surroundings: Surroundings
+) -> list[ScheduleMachineBody]:
+    """Return the schedule's record of a machine, unless that names only other users."""
+    user = surroundings.user.pw_name if surroundings.user else None
+    entries = [entry for entry in schedule.machines or () if entry.name == machine]
+    return [entry for entry in entries if not entry.users or user in entry.users]
+
+
+def is_started_by(known: JobBody, job: Job) -> bool:
+    """Return whether the machine and user of a line have started or registered a known job."""
+    for schedule in known.schedules:
+        if list_own_entries(schedule, job.machine, job.surroundings):
+            return True
+        # An older node lists no machines.
+        if not schedule.machines and f"@{job.machine}:" in schedule.started_by:
+            return True
+    return False
+
+
+def _may_be_edit_of(job: Job, known: JobBody) -> bool:
+    """Another team's line may have the same program, and must not get this line's runs."""
+    return differ_only_in_digest(known.resource, job.name) and is_started_by(known, job)
 
 
 def _check_requirements(job: Job, connection: Connection) -> Iterator[Finding]:

@@ -8,6 +8,7 @@ from gorilla.cli.crontab.converted_lines import JobLine
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, explain_malformed_line
 from gorilla.cli.crontab.doubts import Doubt, DoubtKind, judge_jobs, parse_job_lines
 from gorilla.cli.crontab.invocations import find_notifier, is_notifier
+from gorilla.cli.crontab.line_selectors import is_selected
 from gorilla.cli.crontab.log_redirections import may_switch_user
 from gorilla.cli.crontab.marks import (
     ACCEPT_MARK,
@@ -112,7 +113,7 @@ def convert_crontab(
             draft.keep_converted(line)
         elif is_marked_local(crontab, line):
             draft.leave(line, "it is marked as belonging to each machine")
-        elif line.number in decisions.local or any(text in line.command for text in local):
+        elif line.number in decisions.local or is_selected(line, local):
             draft.marks[line.number] = LOCAL_MARK
             draft.leave(line, "--local selects it, and a comment now marks it")
         else:

@@ -11,17 +11,20 @@ from gorilla.cli.crontab.check import Place, check_crontab
 from gorilla.cli.crontab.crontab_lines import Cron, Crontab, parse_crontab
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon
 from gorilla.cli.crontab.install_departures import (
+    Scope,
     connect_without_jobs,
+    describe_other_schedules,
     find_departures,
     list_starters,
 )
-from gorilla.cli.crontab.install_draft import Draft, Drafter, infer_prefix, select_lines
+from gorilla.cli.crontab.install_draft import Draft, Drafter, infer_prefix
 from gorilla.cli.crontab.install_files import InstallFiles
 from gorilla.cli.crontab.install_notifier import NotifierOptions, UrlFile
 from gorilla.cli.crontab.install_plan import Plan, show_plan
 from gorilla.cli.crontab.install_review import review_drafts
 from gorilla.cli.crontab.install_signals import exit_on_hangup
 from gorilla.cli.crontab.install_steps import Installation
+from gorilla.cli.crontab.line_selectors import select_lines
 from gorilla.cli.crontab.options import (
     FILE_ARGUMENT,
     LOCAL_OPTION,
@@ -124,8 +127,12 @@ def install(cli: CliState, /, **given: Any) -> None:
 
     The command converts and checks your crontab, shows the changes, and asks you to confirm them.
     It then saves a backup, installs the new crontab, and registers its jobs with the cluster. For
-    each schedule that is no longer in the crontab, it records that this machine has stopped
-    starting the job. Finally, it waits until cron has really started gorilla.
+    each schedule that is no longer in the crontab, and has one of the crontab's prefixes, it
+    records that this machine has stopped starting the job. Finally, it waits until cron has really
+    started gorilla.
+
+    At a terminal, it offers to use the comments above new lines as their jobs' descriptions. With
+    --yes, no comment leaves the machine.
 
     If you give FILE, its lines replace your whole crontab. Run this command on every machine, and
     again after each crontab -e. It is safe to repeat: if nothing was edited, nothing changes.
@@ -146,7 +153,7 @@ def install(cli: CliState, /, **given: Any) -> None:
     with exit_on_hangup(), files.locked(), ExitStack() as cleanup:
         installed, url_file = UserCrontab(), UrlFile(notifier.webhook)
         cleanup.enter_context(url_file.provided())
-        plan = _make_plan(cli, request, daemon, installed, url_file, cleanup)
+        plan = _make_plan(cli, request, daemon, installed, files, url_file, cleanup)
         show_plan(cli, plan, notifier, daemon.cron or Cron.DEBIAN)
         if plan.needs_consent:
             question = "Install this crontab?" if plan.changes_crontab else "Go on?"
@@ -179,6 +186,7 @@ def _make_plan(
     request: _Request,
     daemon: Daemon,
     installed: UserCrontab,
+    files: InstallFiles,
     url_file: UrlFile,
     cleanup: ExitStack,
 ) -> Plan:
@@ -211,12 +219,15 @@ def _make_plan(
     starters = list_starters(report) or [
         connect_without_jobs(variables, daemon.cron, deadline_s, cleanup)
     ]
+    scope = Scope([before, source, draft.crontab, *files.read_backups()], request.prefix)
     return Plan(
         before,
         draft,
         report,
         starters,
-        find_departures(starters, draft.crontab, daemon.cron),
+        find_departures(starters, draft.crontab, daemon.cron, scope),
+        other_schedules=list(describe_other_schedules(starters, draft.crontab, daemon.cron, scope)),
+        prefix=prefix,
         lost=drafter.list_lost_lines(before, draft) if request.file and not request.restore else (),
         url_file=url_file.path if url_file.is_changed_for(draft.crontab) else None,
     )

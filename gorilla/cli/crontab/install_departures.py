@@ -2,18 +2,27 @@
 
 import os
 import re
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 from gorilla.cli.crontab.check import CheckReport
 from gorilla.cli.crontab.cluster_check import (
+    ABSENT_JOBS_MAX,
     DEADLINE_S_DEFAULT,
     ORIGINS_CLUSTER_VERSION,
     create_client,
+    list_own_entries,
 )
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, parse_crontab
-from gorilla.cli.crontab.invocations import Invocation, find_invocations, may_use_gorilla
+from gorilla.cli.crontab.install_sharing import join_names, name_machines
+from gorilla.cli.crontab.invocations import (
+    Invocation,
+    find_invocations,
+    find_notifier,
+    may_use_gorilla,
+)
+from gorilla.cli.crontab.options import PREFIX_DEFAULT
 from gorilla.cli.crontab.own_line import is_ignored_name, is_system_crontab, list_crontabs
 from gorilla.cli.crontab.surroundings import Surroundings, find_surroundings
 from gorilla.cli.crontab.time_fields import expand_schedule, identify_schedule
@@ -21,9 +30,10 @@ from gorilla.cli.invocation import CliState
 from gorilla.cli.settings import GlobalOptions, resolve_settings
 from gorilla.client import Client
 from gorilla.client.origins import MACHINE_VARIABLE, read_machine_name
+from gorilla.text.shell import shell_join
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.job_requests import DepartureBody
-from gorilla.wire.jobs import ScheduleBody
+from gorilla.wire.jobs import JobBody, ScheduleBody
 from gorilla.wire.names import to_nfc
 from gorilla.wire.schedules import split_zone_prefix
 
@@ -36,6 +46,8 @@ class Starter(NamedTuple):
     surroundings: Surroundings
     machine: str
     owner: str
+    known: Sequence[JobBody]
+    """All jobs that the lines' token may see."""
 
     @property
     def can_leave(self) -> bool:
@@ -43,11 +55,8 @@ class Starter(NamedTuple):
 
     def is_expected_by(self, schedule: ScheduleBody) -> bool:
         """Return whether the cluster attributes a schedule to this user's ``gorilla cron``."""
-        user = self.surroundings.user
-        return user is not None and any(
-            one.name == self.machine and one.crontab and user.pw_name in one.users
-            for one in schedule.machines or ()
-        )
+        entries = list_own_entries(schedule, self.machine, self.surroundings)
+        return any(entry.crontab and entry.users for entry in entries)
 
 
 class Departure(NamedTuple):
@@ -65,15 +74,39 @@ class Departure(NamedTuple):
             )
 
 
+class Scope:
+    """The prefixes that are certainly a crontab's own, even if two machines have the same name.
+
+    A prefix that a crontab only implies covers no longer prefix: ``cron/`` is the default, and
+    ``cron/staging/`` may be another machine's.
+    """
+
+    def __init__(self, crontabs: Iterable[Crontab], prefix: str | None = None) -> None:
+        """``prefix`` is the value of ``--prefix``."""
+        self._given = (to_nfc(prefix),) if prefix else ()
+        self._implied: set[str] = set()
+        for crontab in crontabs:
+            for name in _list_names_and_prefixes(crontab):
+                if not name.startswith(self._given):
+                    self._implied.add(_find_prefix(name))
+        if not (self._given or self._implied):
+            self._implied.add(PREFIX_DEFAULT)
+
+    def covers(self, name: str) -> bool:
+        name = to_nfc(name)
+        return name.startswith(self._given) or _find_prefix(name) in self._implied
+
+
 def list_starters(report: CheckReport) -> list[Starter]:
-    starters = {
-        (at, job.machine): Starter(
-            one.client, one.cluster, job.surroundings, job.machine, job.options.owner
-        )
-        for at, one in enumerate(report.connections)
-        for job in one.jobs
-    }
-    return list(starters.values())
+    starters = []
+    for connection in report.connections:
+        client, cluster = connection.client, connection.cluster
+        for job in {job.machine: job for job in connection.jobs}.values():
+            with job.surroundings.entered():
+                known = list(client.jobs.list())
+            owner = job.options.owner
+            starters.append(Starter(client, cluster, job.surroundings, job.machine, owner, known))
+    return starters
 
 
 def connect_without_jobs(
@@ -91,25 +124,87 @@ def connect_without_jobs(
         settings = resolve_settings(GlobalOptions(), os.environ)
         client = cleanup.enter_context(create_client(settings, deadline_s or DEADLINE_S_DEFAULT))
         cluster, machine = client.cluster.status(), read_machine_name()
-    return Starter(client, cluster, surroundings, machine, CliState.new_owner_name())
+        known = list(client.jobs.list())
+    return Starter(client, cluster, surroundings, machine, CliState.new_owner_name(), known)
 
 
 def find_departures(
-    starters: Sequence[Starter], crontab: Crontab, cron: Cron | None
+    starters: Sequence[Starter], crontab: Crontab, cron: Cron | None, scope: Scope
 ) -> list[Departure]:
-    """Return the schedules that neither ``crontab`` nor a system crontab starts."""
-    started = _StartedSchedules(crontab, cron)
+    """Return the schedules in ``scope`` that neither ``crontab`` nor a system crontab starts."""
     departures: dict[tuple[str, ...], Departure] = {}
-    for starter in (one for one in starters if one.can_leave):
-        # Not only below the prefix, which may be what has changed.
-        with starter.surroundings.entered():
-            known = [(job.resource, x) for job in starter.client.jobs.list() for x in job.schedules]
-        for name, one in known:
-            if starter.is_expected_by(one) and not started.may_include(name, one.schedule):
-                others = [x.name for x in one.machines or () if x.name != starter.machine]
-                key = name, one.schedule, starter.machine, starter.cluster.cluster_id
-                departures.setdefault(key, Departure(starter, name, one.schedule, others))
+    for starter, job, schedule in _list_unstarted_schedules(starters, crontab, cron):
+        if not _is_departure(starter, job, schedule, scope):
+            continue
+        name, expression = job.resource, schedule.schedule
+        others = [entry.name for entry in schedule.machines or () if entry.name != starter.machine]
+        key = name, expression, starter.machine, starter.cluster.cluster_id
+        departures.setdefault(key, Departure(starter, name, expression, others))
     return [departures[key] for key in sorted(departures)]
+
+
+def describe_other_schedules(
+    starters: Sequence[Starter], crontab: Crontab, cron: Cron | None, scope: Scope
+) -> Iterator[str]:
+    """Yield what the cluster may still expect of this machine after its departures."""
+    commands: set[str] = set()
+    foreign: dict[str, JobBody] = {}
+    names = set(_list_names_and_prefixes(crontab))
+    for starter, job, schedule in _list_unstarted_schedules(starters, crontab, cron):
+        if schedule.replaced_by or _is_departure(starter, job, schedule, scope):
+            continue
+        if list_own_entries(schedule, starter.machine, starter.surroundings):
+            leave = ("gorilla", "job", "leave", job.resource, "--schedule", schedule.schedule)
+            commands.add(shell_join(*leave))
+        elif scope.covers(job.resource) and to_nfc(job.resource) not in names:
+            foreign[job.resource] = job
+    if commands:
+        yield (
+            "The cluster also expects this machine to start schedules that this crontab lacks. "
+            "They are kept, because a program or another machine of the same name may start them. "
+            "To end one that nothing here starts any more:"
+        )
+        yield from (f"  {command}" for command in sorted(commands)[:ABSENT_JOBS_MAX])
+    if len(commands) > ABSENT_JOBS_MAX:
+        yield "  There are more; see gorilla job list."
+    if foreign:
+        jobs = [f"{name} ({name_machines(foreign[name])})" for name in sorted(foreign)]
+        yield (
+            f"This crontab lacks jobs that the cluster expects of others: {join_names(jobs)}. If "
+            "that was this machine under an earlier name: gorilla job dismiss MACHINE JOB --reason "
+            "renamed"
+        )
+
+
+def _list_unstarted_schedules(
+    starters: Sequence[Starter], crontab: Crontab, cron: Cron | None
+) -> Iterator[tuple[Starter, JobBody, ScheduleBody]]:
+    started = _StartedSchedules(crontab, cron)
+    for starter in starters:
+        for job in starter.known if starter.can_leave else ():
+            for schedule in job.schedules:
+                if not started.may_include(job.resource, schedule.schedule):
+                    yield starter, job, schedule
+
+
+def _is_departure(starter: Starter, job: JobBody, schedule: ScheduleBody, scope: Scope) -> bool:
+    return starter.is_expected_by(schedule) and scope.covers(job.resource)
+
+
+def _list_names_and_prefixes(crontab: Crontab) -> Iterator[str]:
+    """Yield the names of the crontab's jobs, and the ``--prefix`` of its notifier."""
+    for line in crontab.jobs:
+        for invocation in find_invocations(line):
+            if invocation.name and invocation.subcommand == "cron":
+                yield to_nfc(invocation.name.text)
+        notifier = find_notifier(line)
+        words = [word.text for word in notifier.arguments] if notifier else []
+        if "--prefix" in words[:-1]:
+            yield to_nfc(words[words.index("--prefix") + 1])
+
+
+def _find_prefix(name: str) -> str:
+    return name[: name.rfind("/") + 1]
 
 
 class _StartedSchedules:

@@ -1,6 +1,6 @@
 """Writes the crontab that ``gorilla crontab install`` proposes, and prints nothing."""
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.convert import Conversion, Decisions, Note, convert_crontab
@@ -13,6 +13,7 @@ from gorilla.cli.crontab.crontab_lines import (
     parse_crontab,
 )
 from gorilla.cli.crontab.doubts import Doubt
+from gorilla.cli.crontab.install_descriptions import add_description, read_comment
 from gorilla.cli.crontab.install_notifier import NotifierOptions
 from gorilla.cli.crontab.invocations import find_invocations, is_notifier, may_use_gorilla
 from gorilla.cli.crontab.machine_rules import find_shortest_interval_s
@@ -52,6 +53,7 @@ class Drafter:
         source: The crontab, with the better lines that the user has taken.
         local: The numbers of the source's lines that belong to each machine.
         accepted: The numbers of those whose doubts the user has accepted.
+        descriptions: The descriptions that the user has agreed to, by the same numbers.
 
     """
 
@@ -61,6 +63,8 @@ class Drafter:
         self.source = source
         self.local: set[int] = set()
         self.accepted: set[int] = set()
+        self.descriptions: Mapping[int, str] = {}
+        self._original = source
         self._prefix = prefix
         self._cron = cron
         self._notifier = notifier
@@ -78,6 +82,7 @@ class Drafter:
         if accepted := [new.number for old, new in self._pair(crontab) if old in self.accepted]:
             marked = self._convert(crontab, Decisions(accepted=accepted))
             crontab = _parse_lines(marked.text.split("\n")[:-1])
+        crontab = self._add_descriptions(crontab)
         lines = dict(self._pair(crontab))
         self._require_local(crontab, lines)
         unconverted = {number for number, line in lines.items() if _is_unconverted(crontab, line)}
@@ -88,6 +93,18 @@ class Drafter:
             conversion.settled,
             [one for one in conversion.notes if not one.is_left or one.number in unconverted],
         )
+
+    def propose_descriptions(self, draft: Draft) -> dict[int, str]:
+        """Return the comment above each line that the draft converts, by the source's numbers."""
+        proposals = {}
+        # The notifier's new line is the last, and has no original.
+        for original, line in zip(self._original.jobs, draft.crontab.jobs, strict=False):
+            if not _is_unconverted(self._original, original):
+                continue
+            comment = read_comment(self._original, original)
+            if comment and add_description(line, comment, self._cron):
+                proposals[original.number] = comment
+        return proposals
 
     def list_lost_lines(self, installed: Crontab, draft: Draft) -> list[str]:
         """Return the installed jobs and variables that the draft has in no form."""
@@ -124,6 +141,14 @@ class Drafter:
                     f"line, and put `{LOCAL_MARK}` above it."
                 )
 
+    def _add_descriptions(self, crontab: Crontab) -> Crontab:
+        texts = list(crontab.lines)
+        for number, line in self._pair(crontab):
+            description = self.descriptions.get(number)
+            if description and (described := add_description(line, description, self._cron)):
+                texts[line.number - 1] = described.head + described.command
+        return _parse_lines(texts)
+
     def _add_notifier(self, crontab: Crontab) -> Crontab:
         is_wanted = self._notifier.destinations and crontab.jobs
         if not is_wanted or any(map(is_notifier, crontab.jobs)):
@@ -142,12 +167,6 @@ def infer_prefix(crontab: Crontab) -> str:
 def list_job_names(crontab: Crontab) -> set[str]:
     """Return the names in the lines of ``gorilla cron``."""
     return {name for line in crontab.jobs for name in _list_names(line)}
-
-
-def select_lines(crontab: Crontab, texts: Collection[str]) -> set[int]:
-    """Return the numbers of the jobs whose commands contain one of the texts."""
-    lines = (line for line in crontab.jobs if any(text in line.command for text in texts))
-    return {line.number for line in lines if not is_notifier(line)}
 
 
 def _choose_options(job: NewJob) -> list[str]:

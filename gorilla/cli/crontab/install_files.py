@@ -6,10 +6,11 @@ import re
 import socket
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from gorilla.cli.crontab.crontab_lines import Crontab, parse_crontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.local_state import find_state_directory
 
@@ -50,6 +51,14 @@ class InstallFiles:
         path = self.directory / f"backup-{max(self._list_backups(), default=0) + 1}"
         write_private_file(path, content)
         return path
+
+    def read_backups(self) -> list[Crontab]:
+        """Return the backups that can still be read, the oldest first."""
+        backups = []
+        for number in self._list_backups():
+            with suppress(OSError, ValueError):
+                backups.append(parse_crontab((self.directory / f"backup-{number}").read_bytes()))
+        return backups
 
     def prune_backups(self) -> None:
         """Keep the latest backups, and the first, which is the crontab from before Gorilla."""

@@ -12,6 +12,7 @@ from gorilla.cli.crontab.install_departures import Departure, Starter
 from gorilla.cli.crontab.install_draft import Draft, list_job_names
 from gorilla.cli.crontab.install_notifier import NotifierOptions
 from gorilla.cli.crontab.install_review import describe_finding
+from gorilla.cli.crontab.install_sharing import describe_starters, describe_twins, list_joining_jobs
 from gorilla.cli.crontab.invocations import is_notifier
 from gorilla.cli.crontab.notifier_check import check_notifier_output
 from gorilla.cli.invocation import CliState
@@ -25,6 +26,8 @@ class Plan(NamedTuple):
 
     Attributes:
         before: The installed crontab, without a proof's line.
+        other_schedules: What to say about the schedules that the draft lacks, and that stay.
+        prefix: The beginning of each new job's name.
         lost: The installed jobs and variables that the draft lacks.
         url_file: The file that gets a new URL, if any.
 
@@ -35,6 +38,8 @@ class Plan(NamedTuple):
     report: CheckReport
     starters: Sequence[Starter]
     departures: Sequence[Departure]
+    other_schedules: Sequence[str]
+    prefix: str
     lost: Sequence[str]
     url_file: Path | None
 
@@ -54,7 +59,14 @@ def show_plan(cli: CliState, plan: Plan, notifier: NotifierOptions, cron: Cron) 
         for text in difflib.unified_diff(old, new, "installed", "new", n=0, lineterm=""):
             out.write(escape_invisible(text.expandtabs(1)) + "\n")
         out.flush()
-    for text in (*_describe_lines(plan), *_describe_consequences(plan), *_describe_edits(plan)):
+    descriptions = (
+        *_describe_lines(plan),
+        *_describe_consequences(plan),
+        *_describe_sharing(plan),
+        *_describe_edits(plan),
+        *plan.other_schedules,
+    )
+    for text in descriptions:
         out.say(text)
     if plan.url_file:
         out.say(f"The webhook's URL will be stored in {plan.url_file}, which only you can read.")
@@ -112,6 +124,19 @@ def _describe_consequences(plan: Plan) -> Iterator[str]:
     yield "- A hung run blocks the later ones, unless its line has --max-runtime."
     yield "- A long outage of the cluster stops the jobs."
     yield "Other machines run their unconverted lines too, until you repeat this command there."
+
+
+def _describe_sharing(plan: Plan) -> Iterator[str]:
+    installed_names = list_job_names(plan.before)
+    ending = {departure.name for departure in plan.departures if not departure.others}
+    joining = []
+    for connection in plan.report.connections:
+        jobs = list_joining_jobs(connection, installed_names)
+        yield from describe_starters(connection, jobs)
+        joining += jobs
+    known = {job.resource: job for starter in plan.starters for job in starter.known}
+    others = [known[name] for name in sorted(known.keys() - plan.report.names - ending)]
+    yield from describe_twins(joining, others, plan.prefix)
 
 
 def _describe_edits(plan: Plan) -> Iterator[str]:

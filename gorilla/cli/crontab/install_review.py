@@ -8,11 +8,12 @@ from typing import Final
 import click
 
 from gorilla.cli.crontab.check import CheckReport
-from gorilla.cli.crontab.crontab_lines import CronLine, Crontab
+from gorilla.cli.crontab.crontab_lines import Crontab
 from gorilla.cli.crontab.doubts import Doubt
 from gorilla.cli.crontab.findings import Finding, FindingKind
-from gorilla.cli.crontab.install_draft import Draft, Drafter, select_lines
-from gorilla.cli.crontab.invocations import find_invocations, may_use_gorilla
+from gorilla.cli.crontab.install_draft import Draft, Drafter
+from gorilla.cli.crontab.invocations import may_use_gorilla
+from gorilla.cli.crontab.line_selectors import find_selector, select_lines
 from gorilla.cli.crontab.marks import ACCEPT_MARK, LOCAL_MARK
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.terminal.output import Output
@@ -25,7 +26,6 @@ _ANSWERS: Final = {
     "l": "run it on every machine (local)",
     "s": "stop",
 }
-_SELECTOR_CHARS_MIN: Final = 4
 
 
 @contextmanager
@@ -45,13 +45,18 @@ def review_drafts(
     """
     selected = select_lines(drafter.source, accept)
     may_ask = may_ask and sys.stdin is not None and sys.stdin.isatty()
+    may_offer = may_ask
     while True:  # each round needs a new decision
         draft = drafter.write()
         with check(draft.crontab) as report:
             doubts, problems = _group_doubts(draft, report), _list_problems(draft, report)
-            if not (doubts or problems):
+            is_settled = not (doubts or problems)
+            if is_settled and not (may_offer and _offer_descriptions(out, drafter, draft)):
                 yield draft, report
                 return
+        if is_settled:  # the lines with their descriptions are checked too
+            may_offer = False
+            continue
         acceptable = {at for at, line in doubts.items() if all(x.can_be_accepted for x in line)}
         if accepted := (acceptable & selected) - drafter.accepted:
             drafter.accepted |= accepted
@@ -125,6 +130,21 @@ def _ask(out: Output, drafter: Drafter, doubts: Sequence[Doubt]) -> None:
         raise CommandError("Nothing was changed.", ExitCode.CONFLICT)
 
 
+def _offer_descriptions(out: Output, drafter: Drafter, draft: Draft) -> bool:
+    """Show the comments above the new jobs, and return whether the user takes them."""
+    proposals = drafter.propose_descriptions(draft)
+    if not proposals:
+        return False
+    out.say("These comments can describe their jobs in messages and on the web page:")
+    for number, description in proposals.items():
+        out.say(f"  line {number}: {description}")
+    out.say("They would leave this machine, and everybody who may see a job could read them.")
+    if not click.confirm("Use them as descriptions?", err=True):
+        return False
+    drafter.descriptions = proposals
+    return True
+
+
 def _build_refusal(
     out: Output,
     source: Crontab,
@@ -149,7 +169,7 @@ def _build_refusal(
 
 def _advise(source: Crontab, doubts: Sequence[Doubt]) -> Iterator[str]:
     line = next(one for one in source.jobs if one.number == doubts[0].number)
-    selector = _find_selector(source, line)
+    selector = find_selector(source, line)
     # Above a converted line, the mark alone would be a contradiction.
     removal = "remove gorilla from it and " if may_use_gorilla(line) else ""
     ways = {"--local": f"run it on every machine, {removal}put `{LOCAL_MARK}` above it"}
@@ -157,14 +177,3 @@ def _advise(source: Crontab, doubts: Sequence[Doubt]) -> Iterator[str]:
         ways = {"--accept": f"keep it as it is, put `{ACCEPT_MARK}` above it", **ways}
     for name, way in ways.items():
         yield f"To {way}, or add {name} {shell_quote(selector)}" if selector else f"To {way}."
-
-
-def _find_selector(source: Crontab, line: CronLine) -> str:
-    """Return a text that only this line's command contains, or ""."""
-    others = "\n".join(one.command for one in source.jobs if one is not line)
-    # The text should also select the line on a machine on which it is not converted yet.
-    own = next((" ".join(one.work) for one in find_invocations(line)), line.command)
-    words = (word.strip("'\";") for word in own.split())
-    plain = [word for word in words if len(word) >= _SELECTOR_CHARS_MIN and word[0] != "-"]
-    texts = (text for text in (*plain, line.command) if text in line.command)
-    return next((text for text in texts if text not in others), "")

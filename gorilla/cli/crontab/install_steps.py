@@ -74,6 +74,8 @@ class Installation:
                     "warn",
                 )
             raise
+        if self._plan.before.jobs and not self._outcome.changed:
+            self._out.say("The crontab needs no change.")
         self._outcome.proven = self._files.is_proven
         return self._outcome
 
@@ -97,10 +99,8 @@ class Installation:
         remove_proof_lines(self._installed)
         self._store_url()
         self._is_installed = True
-        has_jobs = self._plan.before.jobs
-        self._out.say(
-            "The crontab needs no change." if has_jobs else f"{current_user()} has no cron job."
-        )
+        if not self._plan.before.jobs:
+            self._out.say(f"{current_user()} has no cron job.")
 
     def _replace_crontab(self) -> None:
         before = strip_proof_lines(self._installed.content or b"")

@@ -35,6 +35,15 @@ def split_digest(name: str) -> tuple[str, str]:
     return (found[1], found[2]) if found else ("", "")
 
 
+def is_same_line(name: str, prefix: str, other: str) -> bool:
+    """Return whether ``other`` was derived from the same line as ``name``, with any prefix."""
+    stem, digest = split_digest(name.removeprefix(prefix).rpartition("/")[2])
+    if not digest or digest not in other:
+        return False
+    other_stem, other_digest = split_digest(other)
+    return other_digest == digest and other_stem.endswith(stem)
+
+
 def _describe_work(commands: Sequence[SimpleCommand]) -> str:
     """Return the name of the main program or script. Other arguments may be secrets."""
     work = next((one for one in commands if one.program not in SETUP_PROGRAMS), None)

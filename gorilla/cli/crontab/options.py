@@ -19,6 +19,7 @@ from gorilla.cli.crontab.crontab_lines import (
     parse_crontab,
 )
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon
+from gorilla.cli.crontab.line_selectors import is_selected
 from gorilla.cli.crontab.own_line import read_user_crontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.options import (
@@ -109,7 +110,7 @@ def require_plain_prefix(prefix: str) -> None:
 def require_local_lines(crontab: Crontab, texts: Iterable[str]) -> None:
     """Refuse a mistyped ``--local``, because its line would be converted."""
     for text in texts:
-        if not (text.strip() and any(text in line.command for line in crontab.jobs)):
+        if not (text.strip() and any(is_selected(line, [text]) for line in crontab.jobs)):
             raise CommandError(f"--local: no line's command contains {text!r}.")
 
 

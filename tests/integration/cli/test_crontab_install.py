@@ -448,7 +448,11 @@ def test_a_schedule_that_the_cluster_does_not_let_go_is_no_success(machine, monk
 
 @pytest.mark.parametrize(
     ("old", "new", "options"),
-    [("(?s).+", "", []), ("^0", "#0", []), ("^0", "# gorilla: local\n0", ["--local", "backup"])],
+    [
+        ("(?s).+", "", ["--prefix", "shop/"]),
+        ("^0", "#0", ["--prefix", "shop/"]),
+        ("^0", "# gorilla: local\n0", ["--local", "backup"]),
+    ],
 )
 def test_the_last_job_is_left_when_its_line_is_gone_or_local(machine, starters, old, new, options):
     machine.write(NIGHTLY)
