@@ -4,13 +4,7 @@ import re
 import textwrap
 from typing import Final
 
-from gorilla.cli.crontab.crontab_lines import (
-    COMMAND_BYTES_MAX,
-    Cron,
-    CronLine,
-    Crontab,
-    count_bytes,
-)
+from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, count_bytes
 from gorilla.cli.crontab.invocations import find_invocations, is_notifier
 from gorilla.cli.crontab.marks import ACCEPT_MARK
 from gorilla.cli.crontab.shell_words import quote_line
@@ -51,7 +45,8 @@ def add_description(line: CronLine, description: str, cron: Cron | None) -> Cron
     empty = line._replace(head="", command="")
     option = empty.with_shell_text(f"--description {quote_line(description)}", cron or Cron.DEBIAN)
     described = line._replace(command=line.command.replace(start, f"{start}{option} ", 1))
-    if count_bytes(described.command) > COMMAND_BYTES_MAX or is_notifier(described):
+    # The lowest limit of all daemons, because the crontab may be copied to other machines.
+    if count_bytes(described.command) > Cron.DEBIAN.command_bytes_max or is_notifier(described):
         return None
     readers = [cron] if cron else list(Cron)
     is_exact = all(_read_description(described, reader) == description for reader in readers)
