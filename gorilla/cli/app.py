@@ -39,7 +39,7 @@ COMMANDS_BY_SECTION: Final[dict[str, dict[str, _LazyCommand]]] = {
         "crontab": _LazyCommand(
             "crontab.commands", "Convert a crontab to gorilla cron, check it and install it."
         ),
-        "job": _LazyCommand("jobs.job", "See whether jobs ran, get notified, and pause jobs."),
+        "job": _LazyCommand("job", "See whether jobs ran, get notified, repeat and pause jobs."),
         "checkpoint": _LazyCommand(
             "checkpoint", "Save a job's progress, so that the next run can resume."
         ),

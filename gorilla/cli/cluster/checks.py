@@ -673,6 +673,8 @@ def _problem_job_finding(job: JobBody) -> Finding:
         if worst.command
         else join_nonempty([worst.remedy or "", show], " ")
     )
+    if worst.command and worst.command.startswith("gorilla job run "):
+        remedy = f"See the cause and the machines with {show}, then repeat the run: {worst.command}"
     return warning_finding(CheckCategory.JOBS, job.resource, " ".join(sentences), remedy)
 
 

@@ -11,7 +11,14 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla.cli.crontab.crontab_lines import DEFAULT_SHELL, Cron
-from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon, find_zone, name_zone
+from gorilla.cli.crontab.daemon import (
+    CRONTAB_VARIABLE,
+    RERUN_VARIABLE,
+    Daemon,
+    find_daemon,
+    find_zone,
+    name_zone,
+)
 from gorilla.cli.crontab.own_line import OwnLine, find_own_line, find_stated_line
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.invocation import PROGRAM, CliState
@@ -27,7 +34,8 @@ from gorilla.cli.run.commands import (
 )
 from gorilla.cli.run.job import StartError
 from gorilla.cli.run_once import schedule_option
-from gorilla.client.errors import RequestRefused
+from gorilla.client.errors import AttemptsExhausted, RequestRefused
+from gorilla.text.shell import format_command
 from gorilla.wire.problems import ProblemCode
 from gorilla.wire.schedules import split_zone_prefix
 
@@ -155,26 +163,24 @@ def cron(cli: CliState, /, **given: Any) -> int:
 
     If you type the same gorilla cron command in a terminal, it runs the job for its latest due
     time, with the crontab's shell and variables. If that due time already has a successful run, it
-    only says so.
+    only says so. To repeat a failed run, gorilla job run NAME is simpler.
     """  # noqa: D301 - click keeps the lines after \b
-    arguments, daemon = RunArguments(**given), find_daemon()
-    name, work = arguments.resource, arguments.command or [arguments.line or ""]
-    surroundings: Surroundings = nullcontext
-    own: OwnLine | None
-    if arguments.schedule is not None:
-        own = find_stated_line(name, work, arguments.schedule, daemon.cron)
-    else:
-        own = find_own_line(name, work, daemon.cron)
-        if not daemon.is_ancestor:
-            surroundings = partial(_imitate_cron, own)
-    words, options = build_cron_job(cli, arguments, own, daemon, surroundings)
-    if own and own.invocation.outside:
-        cause = f"The job did not run: a part of {own.place} is outside the quotes of -c."
-        refusal = StartError(_describe_outside_part(own), ExitCode.USAGE, cause)
-        record_unstarted_run(cli, options, refusal)
-        raise refusal
+    arguments = RunArguments(**given)
+    if RERUN_VARIABLE in os.environ:
+        from gorilla.cli.crontab import rerun_start  # noqa: PLC0415 - only for gorilla job run
+
+        if request := rerun_start.pop_rerun_request(arguments.resource):
+            build_job = partial(_build_job_of_own_line, cli, arguments, is_rerun=True)
+            return rerun_start.rerun_job(cli, request, build_job)
+    words, options = _build_job_of_own_line(cli, arguments)
     try:
         return run_job(cli, words, options)
+    except AttemptsExhausted as error:
+        if not options.once["schedule"].origin.is_crontab:
+            raise
+        sentence, code = explain_error(error)
+        rerun = format_command("gorilla job run", [options.resource])
+        raise CommandError(f"{sentence} Or use: {rerun}", code) from error
     except RequestRefused as error:
         if error.code != ProblemCode.UPGRADE_UNFINISHED or not _skips_overdue(arguments):
             raise
@@ -184,6 +190,29 @@ def cron(cli: CliState, /, **given: Any) -> int:
             "cron needs --no-skip-overdue.",
             failure.code,
         ) from error
+
+
+def _build_job_of_own_line(
+    cli: CliState, arguments: RunArguments, *, is_rerun: bool = False
+) -> JobDefinition:
+    """Find the line and build its job; a rerun already has the line's variables and directory."""
+    daemon = find_daemon()
+    name, work = arguments.resource, arguments.command or [arguments.line or ""]
+    surroundings: Surroundings = nullcontext
+    own: OwnLine | None
+    if arguments.schedule is not None:
+        own = find_stated_line(name, work, arguments.schedule, daemon.cron)
+    else:
+        own = find_own_line(name, work, daemon.cron)
+        if not (daemon.is_ancestor or is_rerun):
+            surroundings = partial(_imitate_cron, own)
+    words, options = build_cron_job(cli, arguments, own, daemon, surroundings)
+    if own and own.invocation.outside:
+        cause = f"The job did not run: a part of {own.place} is outside the quotes of -c."
+        refusal = StartError(_describe_outside_part(own), ExitCode.USAGE, cause)
+        record_unstarted_run(cli, options, refusal)
+        raise refusal
+    return JobDefinition(words, options)
 
 
 def build_cron_job(

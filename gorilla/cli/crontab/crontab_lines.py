@@ -88,6 +88,12 @@ class CronLine(NamedTuple):
         escaped = "%\\" if cron is Cron.DEBIAN else "%"
         return re.sub(r"\\(.)", lambda pair: pair[1] if pair[1] in escaped else pair[0], text)
 
+    def input_text(self, cron: Cron = Cron.DEBIAN) -> str:
+        """Return the standard input that ``cron`` gives to the shell."""
+        written = self.split_command(cron)[1][1:] if cron.has_input else ""
+        text = re.sub(r"\\?%", lambda found: "\n" if found[0] == "%" else "%", written)
+        return text and text.removesuffix("\n") + "\n"
+
     def with_shell_text(self, text: str, cron: Cron = Cron.DEBIAN) -> str:
         """Return the whole line, rewritten so that ``cron`` passes ``text`` to the shell."""
         if cron.has_input:

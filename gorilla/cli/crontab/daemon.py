@@ -11,6 +11,8 @@ from gorilla.cli.failures import CommandError
 from gorilla.client.periods import zone_name
 
 CRONTAB_VARIABLE: Final = "GORILLA_CRONTAB"
+RERUN_VARIABLE: Final = "_GORILLA_RERUN"
+"""Set if ``gorilla job run`` has started the line, in the daemon's place."""
 
 _SYSTEM_DIRECTORIES: Final = ("/usr/sbin", "/usr/bin", "/sbin", "/bin")
 _PID_FILE: Final = "/var/run/crond.pid"

@@ -25,6 +25,7 @@ _CRONIE_IGNORED_PATTERN: Final = r"^[.#]|(?:~|\.rpm(?:save|orig|new))$"
 _NO_QUOTING: Final = str.maketrans("", "", "'\"\\")
 _ERROR_BYTES_SHOWN: Final = 200
 _HAS_SCHEDULE: Final = "it has --schedule"
+_IS_IGNORED: Final = "cron ignores a file with such a name"
 _RUNS_AS: Final = "it runs as"
 
 
@@ -84,6 +85,16 @@ def find_stated_line(
     return max(lines, key=lambda one: bool(one.invocation.outside), default=None)
 
 
+def list_job_lines(cron: Cron | None) -> tuple[dict[str, list[OwnLine]], list[str]]:
+    """Return the lines of all users that cron starts, by job; and why a crontab was not read."""
+    index = _LineIndex(cron)
+    started = {
+        name: [own for own, objection in lines if objection != _IS_IGNORED]
+        for name, lines in index.lines.items()
+    }
+    return started, index.read_errors
+
+
 class _LineIndex:
     """The lines of ``gorilla cron`` in the crontabs that this process can read.
 
@@ -97,7 +108,7 @@ class _LineIndex:
     ) -> None:
         """Read the crontabs; with ``wanted_name``, other jobs' lines may be left out."""
         self.lines: dict[str, list[tuple[OwnLine, str]]] = {}
-        self._read_errors: list[str] = []
+        self.read_errors: list[str] = []
         for source, read in list_crontabs(user_crontab):
             try:
                 for name, one in _find_named_lines(source, read(), wanted_name, cron):
@@ -105,7 +116,7 @@ class _LineIndex:
                     self.lines.setdefault(name, []).append(entry)
             except ValueError as error:
                 note = str(error) if isinstance(error, FileError) else f"{source} {error}"
-                self._read_errors.append(note if note.endswith("?") else f"{note}.")
+                self.read_errors.append(note if note.endswith("?") else f"{note}.")
 
     def find_own_line(self, name: str, command: Sequence[str]) -> OwnLine:
         lines = self.lines.get(name, ())
@@ -127,12 +138,12 @@ class _LineIndex:
         ]
         missing = f"No line with `gorilla cron {name}` was found in {where}."
         remedy = f"Add the line, set {CRONTAB_VARIABLE} to its file, or give --schedule."
-        return " ".join([missing, *self._read_errors, *notes, remedy])
+        return " ".join([missing, *self.read_errors, *notes, remedy])
 
 
 def _find_objection(one: OwnLine, source: str, cron: Cron | None) -> str:
     if is_ignored_name(source, cron):
-        return "cron ignores a file with such a name"
+        return _IS_IGNORED
     if "--schedule" in one.invocation.options:
         return _HAS_SCHEDULE
     return f"{_RUNS_AS} {one.line.user}" if _is_foreign(one.line) else ""

@@ -9,8 +9,8 @@ from msgspec import UNSET, to_builtins
 from gorilla.cli.bulk import change_each_with_progress, require_name_or_prefix
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import CliState, current_user
-from gorilla.cli.jobs.selection import BY_OPTION, PREFIXES_OPTION, complete_job_names
-from gorilla.cli.options import YES_OPTION, LeafCommand, option, selector_option
+from gorilla.cli.jobs.selection import BY_OPTION, PREFIXES_OPTION, JobCommand, complete_job_names
+from gorilla.cli.options import YES_OPTION, option, selector_option
 from gorilla.client.origins import read_machine_name
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import format_command
@@ -23,7 +23,7 @@ _PAGE_SIZE: Final = 1_000
 
 @click.command(
     "leave",
-    cls=LeafCommand,
+    cls=JobCommand,
     examples=[
         "gorilla job leave cron/backup",
         "gorilla job leave cron/backup --schedule '0 3 * * *'",
@@ -64,7 +64,7 @@ def leave(cli: CliState, /, resource: str, schedule: str | None, owner: str | No
 
 @click.command(
     "dismiss",
-    cls=LeafCommand,
+    cls=JobCommand,
     examples=[
         "gorilla job dismiss web-2 cron/backup --reason 'moved to db-1'",
         "gorilla job dismiss web-2 --prefix cron/ --reason 'scaled in' --yes",

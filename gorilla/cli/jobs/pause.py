@@ -11,10 +11,11 @@ from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.jobs.selection import (
     BY_OPTION,
     PREFIXES_OPTION,
+    JobCommand,
     complete_job_names,
     fetch_job_names,
 )
-from gorilla.cli.options import TIMEOUT_TYPE, YES_OPTION, LeafCommand, option
+from gorilla.cli.options import TIMEOUT_TYPE, YES_OPTION, option
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.text.quantities import format_count, format_duration
 from gorilla.values.prefixes import drop_covered_prefixes
@@ -26,7 +27,7 @@ _JOB_ARGUMENT: Final = click.argument("resource", required=False, shell_complete
 
 @click.command(
     "pause",
-    cls=LeafCommand,
+    cls=JobCommand,
     examples=[
         "gorilla job pause db/backup --for 2h --reason 'database upgrade'",
         "gorilla job pause --prefix db/ --for 30m --reason 'failover' --yes",
@@ -86,7 +87,7 @@ def pause(
 
 @click.command(
     "resume",
-    cls=LeafCommand,
+    cls=JobCommand,
     examples=["gorilla job resume db/backup", "gorilla job resume --prefix db/ --yes"],
 )
 @_JOB_ARGUMENT

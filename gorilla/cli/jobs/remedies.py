@@ -24,6 +24,17 @@ def suggest_remedies(body: JobBody) -> Iterator[str]:
             yield remedy
         if command and command != this_command:
             yield command
+    yield from _suggest_missing_job_runs(body)
+
+
+def _suggest_missing_job_runs(body: JobBody) -> Iterator[str]:
+    """Propose ``gorilla job run`` where a node of 0.6.0 advises typing the crontab line."""
+    has_others = sum(not schedule.replaced_by for schedule in body.schedules) > 1
+    for finding in body.findings or ():
+        if "type the command of its crontab line" in (finding.remedy or ""):
+            only = ["--schedule", finding.schedule] if has_others and finding.schedule else []
+            rerun = format_command("gorilla job run", [body.resource], *only)
+            yield f"Instead of typing the line, you can use: {rerun}"
 
 
 # Nodes of 0.5.0 send no findings, so the following remedies know no causes.

@@ -10,12 +10,12 @@ from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.jobs.selection import (
     BY_OPTION,
     PREFIXES_OPTION,
+    JobCommand,
     complete_job_names,
     fetch_job_names,
 )
 from gorilla.cli.options import (
     YES_OPTION,
-    LeafCommand,
     option,
     selector_option,
 )
@@ -25,7 +25,7 @@ from gorilla.values.prefixes import drop_covered_prefixes
 
 @click.command(
     "retire",
-    cls=LeafCommand,
+    cls=JobCommand,
     examples=[
         "gorilla job retire cron/backup --reason 'moved to the new storage'",
         "gorilla job retire cron/backup --schedule '0 3 * * 0' --reason 'only daily now'",

@@ -16,6 +16,7 @@ from gorilla.cli.invocation import CliState
 from gorilla.cli.jobs.remedies import suggest_remedies
 from gorilla.cli.jobs.selection import (
     PREFIXES_OPTION,
+    JobCommand,
     complete_job_names,
 )
 from gorilla.cli.jobs.views import JOB_COLUMNS, format_job, format_job_row, summarize_findings
@@ -214,7 +215,7 @@ def _find_unreported_problem(body: JobBody, now_ms: int) -> str:
     return "its latest run is due in the future" if is_early else ""
 
 
-@click.command("show", cls=LeafCommand, examples=["gorilla job show cron/backup"])
+@click.command("show", cls=JobCommand, examples=["gorilla job show cron/backup"])
 @click.argument("resource", shell_complete=complete_job_names)
 @click.pass_obj
 def show(cli: CliState, /, resource: str) -> None:

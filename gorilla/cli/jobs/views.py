@@ -147,7 +147,7 @@ def _format_schedule(body: JobBody, schedule: ScheduleBody) -> NameValueList:
             ("grace", format_duration(schedule.grace)),
             ("attempts", f"{schedule.attempts} for each due time" if schedule.attempts else None),
             ("next due", f"{format_timestamp(schedule.next_due_at)} UTC"),
-            ("machines", "; ".join(map(_describe_machine, schedule.machines or ())) or None),
+            ("machines", "; ".join(map(describe_machine, schedule.machines or ())) or None),
             ("started by", None if _is_only_registered(schedule) else schedule.started_by),
         ]
     )
@@ -162,7 +162,7 @@ def _is_only_registered(schedule: ScheduleBody) -> bool:
     return {one.state for one in schedule.machines or ()} == {"registered"}
 
 
-def _describe_machine(machine: ScheduleMachineBody) -> str:
+def describe_machine(machine: ScheduleMachineBody) -> str:
     """Return a text like ``web-2 (crontab of root): missing``."""
     users = " and ".join(machine.users)
     source = join_nonempty(["crontab" if machine.crontab else "", users], " of ")

@@ -268,11 +268,15 @@ def _suggest_rerun(
     else:
         return "", ""
     obstacle = "The job is paused, so an operator must first resume it." if job.pause else ""
-    missing = {one.machine for one in job.absences}
-    crontabs = [x.machine for x in (status.machines if status else ()) if x.is_crontab]
-    if names := _join_names([x for x in crontabs if x not in missing] or crontabs, "or"):
-        typing = f"To repeat the run, type the command of its crontab line on {names}."
-        return _join_sentences(obstacle, typing), ""
+    if status is not None and (names := _name_crontab_machines(view, status)):
+        typing = (
+            f"To repeat the run, use the job run command below on {names}. If the client there is "
+            "too old for that, type the command of the job's crontab line."
+        )
+        has_others = len(job.live_schedules) > 1
+        only = ["--schedule", status.schedule.expression] if has_others else []
+        command = _format_job_command("gorilla job run", view, *only)
+        return _join_sentences(obstacle, typing), command
     line = _format_job_command("gorilla run", view, *options)
     adding = (
         "To make up for the run, add the options below to the job's own line; the cluster knows "
@@ -281,6 +285,13 @@ def _suggest_rerun(
     # Only the first -- ends the options; a second one would be taken for the command.
     separator = "" if job.runs.lock.startswith("-") else " --"
     return _join_sentences(obstacle, adding), f"{line}{separator} COMMAND"
+
+
+def _name_crontab_machines(view: JobView, status: ScheduleStatus) -> str:
+    """Name the machines that have the schedule's line; missing ones only if there is no other."""
+    missing = {absence.machine for absence in view.status.absences}
+    machines = [starter.machine for starter in status.machines if starter.is_crontab]
+    return _join_names([name for name in machines if name not in missing] or machines, "or")
 
 
 def _has_no_attempt_left(view: JobView, status: ScheduleStatus | None, failure: JobRun) -> bool:
@@ -296,9 +307,9 @@ def _add_advice_on_attempts(
     runs = view.status.runs
     needed = runs.count_attempts(failure.label, failure.due_wall_ms) + 1
     can_raise = needed <= ATTEMPTS_MAX
-    if can_raise and not command:
-        advice = f"Type it with --attempts {needed}, because this due time has no attempt left."
-        return f"{rerun} {advice}", ""
+    if can_raise and command.startswith("gorilla job run "):
+        # gorilla job run raises the limit itself, so this continues the advice for older clients.
+        return f"{rerun.removesuffix('.')}, with --attempts {needed}.", command
     forget = format_command("gorilla label forget", [runs.lock, failure.label])
     raising = "raise --attempts, or " if can_raise else ""
     first = (

@@ -276,7 +276,9 @@ def test_the_crontab_line_of_the_readme_leads_to_its_message(cluster, server):
     told = server.run("gorilla job notify --prefix cron/backup", variables)
 
     shown = read_message("../README")
-    assert matches_output(f"{shown}https://…", told.stdout), told.stdout
+    assert matches_output(f"{shown}$ gorilla job run cron/backup\nhttps://…", told.stdout), (
+        told.stdout
+    )
 
 
 def test_cron_mails_nothing_when_all_is_well(cluster, server):

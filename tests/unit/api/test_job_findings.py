@@ -309,10 +309,10 @@ async def test_the_remedy_says_how_to_repeat_the_latest_missed_run(is_crontab):
     assert await site.look(at(2, 40)) == ["notStarted"]
 
     assert "the first of several was due" in site.told["why"]
-    assert ("crontab line on web-1 or web-2" in site.told["remedy"]) == is_crontab
+    assert ("job run command below on web-1 or web-2" in site.told["remedy"]) == is_crontab
     options = "--time-zone UTC --grace 30m --started-at 2027-03-01T02:00:00Z"
     command = f"gorilla run job --schedule '{HOURLY}' {options} -- COMMAND"
-    assert site.told.get("command") == (None if is_crontab else command)
+    assert site.told.get("command") == ("gorilla job run job" if is_crontab else command)
 
 
 @pytest.mark.parametrize(("on_time", "quiet_h"), [("web-1", 0.9), ("", 2.9)])

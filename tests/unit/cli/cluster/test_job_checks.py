@@ -50,6 +50,8 @@ def test_remedy_with_a_command_is_left_to_job_show_so_that_no_commands_run_toget
     assert (
         finding_about_job(findings=(with_command,))[1] == "For the remedy: gorilla job show db/dump"
     )
+    of_crontab = msgspec.structs.replace(with_command, command="gorilla job run db/dump")
+    assert finding_about_job(findings=(of_crontab,))[1].endswith("run: gorilla job run db/dump")
 
 
 def test_problem_without_a_remedy_leads_to_the_job():

@@ -112,18 +112,19 @@ async def test_job_of_a_crontab_without_attempts_left_is_repeated_with_one_more(
 
     shown = " ".join(show(await site.job()).split())
 
-    assert "Type it with --attempts 2," in shown
+    assert shown.endswith("crontab line, with --attempts 2. gorilla job run job")
     assert "label forget" not in shown
 
 
 @on_virtual_time
-async def test_job_of_a_crontab_is_repeated_by_typing_its_line_on_the_named_machines():
+async def test_job_of_a_crontab_is_repeated_on_the_named_machines():
     site = Site("0 * * * *", is_crontab=True)
     await site.cron("03:00", "root@web-1 root@web-2", code=3)
 
     shown = show(await site.job())
 
-    assert "crontab line on web-1 or web-2" in shown
+    assert "job run command below on web-1 or web-2" in shown
+    assert "type the command of the job's crontab line." in shown
     assert "gorilla run" not in shown
 
 
@@ -183,3 +184,14 @@ async def test_node_of_0_5_0_still_gets_a_problem_and_the_commands_that_end_it()
     assert re.search("problem +missed the run due at 2027-03-01 04:00", missed)
     assert "--attempts 1 --started-at 2027-03-01T05:00:00Z -- COMMAND\n" in missed
     assert missed.endswith("gorilla job retire job --reason WHY")
+
+
+@on_virtual_time
+async def test_job_run_is_proposed_once_even_if_the_node_does_not_know_it():
+    site = Site("0 * * * *", is_crontab=True)
+    await site.cron("03:00", code=3)
+    job = await site.job()
+    remedy = "To repeat the run, type the command of its crontab line on web-1."
+    of_0_6_0 = replace(job, findings=(replace(job.findings[0], remedy=remedy, command=UNSET),))
+
+    assert [show(body).count("gorilla job run job") for body in (job, of_0_6_0)] == [1, 1]
