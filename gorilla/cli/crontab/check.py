@@ -8,7 +8,7 @@ from typing import NamedTuple
 from gorilla.cli.crontab.cluster_check import ClusterCheck, Connection
 from gorilla.cli.crontab.crontab_lines import Cron, Crontab
 from gorilla.cli.crontab.daemon import Daemon
-from gorilla.cli.crontab.doubts import Doubt, find_doubts
+from gorilla.cli.crontab.doubts import Doubt, advise_once, find_doubts, note_lenient_curls
 from gorilla.cli.crontab.file_check import check_syntax, check_system_file, describe_limits
 from gorilla.cli.crontab.findings import Finding, FindingKind
 from gorilla.cli.crontab.line_check import LineCheck
@@ -86,6 +86,10 @@ def check_crontab(
     finder = OwnLineFinder(daemon.cron, user_crontab=listing)
     lines = LineCheck(crontab, daemon, finder, is_installed=is_installed)
     findings += lines.check_lines(refused)
+    advised = {finding.line for finding in findings if finding.grade == "problem"}
+    if on_curl := note_lenient_curls(crontab, crontab.jobs, daemon.cron):
+        number, text = on_curl
+        findings.append(Finding(number, "note", text, FindingKind.CURL))
     with ExitStack() as cleanup:
         cluster = ClusterCheck(
             crontab, lines.names, prefix=prefix, cron=cron, deadline_s=deadline_s, cleanup=cleanup
@@ -93,7 +97,8 @@ def check_crontab(
         cluster.check([*lines.jobs, *lines.notifiers])
         doubts = sorted([*find_doubts(crontab, daemon.cron, prefix=prefix), *cluster.doubts])
         findings += cluster.findings
-        findings += (Finding(one.number, "note", one.text, FindingKind.DOUBT) for one in doubts)
+        for doubt in advise_once(doubts, advised):
+            findings.append(Finding(doubt.number, "note", doubt.text, FindingKind.DOUBT))
         yield CheckReport(
             findings=sorted(set(findings)),
             doubts=doubts,

@@ -6,7 +6,13 @@ from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.converted_lines import JobLine
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, explain_malformed_line
-from gorilla.cli.crontab.doubts import Doubt, DoubtKind, judge_jobs, parse_job_lines
+from gorilla.cli.crontab.doubts import (
+    Doubt,
+    DoubtKind,
+    judge_jobs,
+    note_lenient_curls,
+    parse_job_lines,
+)
 from gorilla.cli.crontab.invocations import find_notifier, is_notifier
 from gorilla.cli.crontab.line_selectors import is_selected
 from gorilla.cli.crontab.log_redirections import may_switch_user
@@ -184,7 +190,12 @@ class _Draft:
             settled += chosen.values()
             jobs, doubts = self._judge()
         new = [job for job in jobs if job.original]
-        self._notes += (Note(job.line.number, text) for job in new for text in _point_out(job))
+        doubtful = {doubt.number for doubt in doubts}
+        for job in new:
+            texts = _point_out(job, is_doubtful=job.line.number in doubtful)
+            self._notes += (Note(job.line.number, text) for text in texts)
+        if on_curl := note_lenient_curls(self._crontab, self._lines.values(), self._cron):
+            self._notes.append(Note(*on_curl))
         for line in self._crontab.jobs:
             if line.number in self._kept and self._lines[line.number] == line:
                 self.leave(line, "it already uses gorilla")
@@ -231,7 +242,7 @@ class _Draft:
                 yield text
 
 
-def _point_out(job: JobLine) -> Iterator[str]:
+def _point_out(job: JobLine, *, is_doubtful: bool) -> Iterator[str]:
     """Yield what a user should know about a newly converted line, but needn't decide."""
     has_input = (job.cron or Cron.DEBIAN).has_input and job.line.split_command()[1]
     if has_input and not (job.frame and "#" in job.frame.after):
@@ -239,7 +250,8 @@ def _point_out(job: JobLine) -> Iterator[str]:
     commands = (command for inner in job.list_inner_jobs() for command in inner.work.commands)
     operators = (operator for command in commands for operator, _ in command.redirections)
     redirects_errors = any(re.match(r"2>|&>", operator) for operator in operators)
-    if redirects_errors and not may_switch_user(job.work.text):
+    # The remedy for a doubt is the line's only advice.
+    if redirects_errors and not (is_doubtful or may_switch_user(job.work.text)):
         yield (
             "it redirects its own errors, so gorilla job show will have no cause for its failures; "
             "--log FILE before -c keeps both the log and the cause"

@@ -9,6 +9,7 @@ import click
 
 from gorilla.cli.crontab.convert import Conversion, convert_crontab
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab
+from gorilla.cli.crontab.doubts import advise_once
 from gorilla.cli.crontab.marks import ACCEPT_MARK, LOCAL_MARK
 from gorilla.cli.crontab.options import (
     CRON_HELP,
@@ -115,7 +116,8 @@ def _report_lines(cli: CliState, parsed: Crontab, result: Conversion) -> None:
         (note.number, f"{' is left alone' if note.is_left else ''}: {note.text}.", "")
         for note in result.notes
     ]
-    messages += ((doubt.number, f" is doubtful: {doubt.text}", "warn") for doubt in result.doubts)
+    doubts = advise_once(result.doubts)
+    messages += ((doubt.number, f" is doubtful: {doubt.text}", "warn") for doubt in doubts)
     for number, text, style in sorted(messages, key=lambda message: message[0]):
         cli.out.say(f"line {number}{text}", style)
 

@@ -1,7 +1,7 @@
 """Finds the lines of a crontab whose meaning changes when only one machine runs them."""
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -24,20 +24,22 @@ from gorilla.cli.crontab.wrapping import LineWrapper, UnconvertibleError
 
 
 class DoubtKind(StrEnum):
-    PIPELINE = "pipeline"
+    """In the order in which a line's doubts are settled: where the line runs, and then how."""
+
+    TOOL = "tool"
+    MARK = "mark"
+    EDIT = "edit"
+    MACHINE_WORK = "machineWork"
+    DISPATCHER = "dispatcher"
+    GUARD = "guard"
+    FALSE_TEST = "falseTest"
+    BACKGROUND = "background"
     FILTER = "filter"
     LAST_COMMAND = "lastCommand"
-    BACKGROUND = "background"
-    FALSE_TEST = "falseTest"
-    GUARD = "guard"
-    DISPATCHER = "dispatcher"
-    MARK = "mark"
+    PIPELINE = "pipeline"
     SHARED_LOCK = "sharedLock"
     SHARED_PATH = "sharedPath"
     RANDOM_DELAY = "randomDelay"
-    MACHINE_WORK = "machineWork"
-    TOOL = "tool"
-    EDIT = "edit"
 
 
 class Doubt(NamedTuple):
@@ -47,6 +49,7 @@ class Doubt(NamedTuple):
         number: The line's number.
         kind: The rule that found the doubt.
         why: The reason and the remedy, as sentences without the first capital and last full stop.
+            The reason ends at the first full stop or semicolon.
         better: The whole crontab line to write instead, or "".
         is_certain: Whether ``better`` is right without the user's decision.
 
@@ -150,6 +153,47 @@ def judge_jobs(crontab: Crontab, jobs: Sequence[JobLine]) -> list[Doubt]:
         if not (number in accepted and doubt.can_be_accepted):
             doubts.setdefault((number, kind), doubt)
     return sorted(doubts.values(), key=lambda doubt: doubt.number)
+
+
+def advise_once(doubts: Iterable[Doubt], advised: Collection[int] = ()) -> list[Doubt]:
+    """Sort the doubts, and leave a remedy only to the first doubt of each line.
+
+    Each rule knows only its own doubt, so two remedies for a line can contradict each other. The
+    other doubts keep their reasons, and get their remedies when the first doubt is gone.
+
+    Args:
+        doubts: The doubts of any lines.
+        advised: The lines that already have a remedy, for a problem.
+
+    """
+    kinds, seen = list(DoubtKind), set(advised)
+    shown = []
+    for doubt in sorted(doubts, key=lambda doubt: (doubt.number, kinds.index(doubt.kind))):
+        reason = re.split(r"[.;] ", doubt.why)[0]
+        shown.append(Doubt(doubt.number, doubt.kind, reason) if doubt.number in seen else doubt)
+        seen.add(doubt.number)
+    return shown
+
+
+def note_lenient_curls(
+    crontab: Crontab, lines: Iterable[CronLine], cron: Cron | None
+) -> tuple[int, str] | None:
+    """Return one note on all converted ``lines`` whose curl ignores errors, and its first line."""
+    numbers = []
+    for line in lines:
+        job = parse_job_line(line, cron, bash="") if "curl" in line.command else None
+        if job and exit_code_rules.has_lenient_curl(job) and not is_accepted(crontab, line):
+            numbers.append(line.number)
+    if not numbers:
+        return None
+    first, *others = numbers
+    text = (
+        "curl without --fail exits with 0 even on HTTP status 500, so such a run counts as a "
+        "success; write curl -fsS"
+    )
+    if others:
+        text += f", also in {'lines' if others[1:] else 'line'} {', '.join(map(str, others))}"
+    return first, text
 
 
 def differ_only_in_digest(one: str, other: str) -> bool:

@@ -1,11 +1,12 @@
 """The rules about a job whose exit code, which cron ignored, doesn't tell its outcome."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
-from gorilla.cli.crontab.converted_lines import JobLine, Objection, Work
+from gorilla.cli.crontab.converted_lines import JobLine, Objection, Work, parse_work
+from gorilla.cli.crontab.curl_rules import is_lenient_curl, list_pings
 from gorilla.cli.crontab.guards import PIPES, find_guard, is_test, join_words, split_pipelines
 from gorilla.cli.crontab.programs import SETUP_PROGRAMS, unwrap_programs
 from gorilla.cli.crontab.shell_words import SimpleCommand
@@ -18,6 +19,8 @@ _INCIDENTAL_PROGRAMS: Final = SETUP_PROGRAMS | {
 
 _MATCHER_PATTERN: Final = r"(?:[efzp]|bz|xz)?grep|rg|z?diff|z?cmp"
 """These exit with 1 to report a result."""
+
+_MATCHER_FALLBACK: Final = "[ $? = 1 ]"
 
 _EARLY_EXIT_PATTERN: Final = (
     r"(?:head|yes|ls|read|false|test|\[|ifne)(?: .*)?|tail (?:.* )?-\w*[fF].*"
@@ -88,20 +91,40 @@ def find_hiding_fallback(job: JobLine) -> Objection | None:
     """After ``WORK || FALLBACK``, the exit code is the fallback's."""
     work, commands = job.work, _list_guarded(job.work)
     for at, fallback in _list_fallbacks(commands):
-        failed = next(filter(_is_work, reversed(commands[: at + 1])), None)
+        failed = _find_failed_step(commands, at)
         last = [one for one in fallback if one.words][-1:]
-        if not (failed and last) or _is_failure(last[0]) or _is_retry(last[0], failed):
+        if not (failed and last) or _is_failure(last[0]):
+            continue
+        if _is_retry(last[0], failed) or _is_retry(last[0], commands[at]):
             continue
         why = f"after ||, a failure of {_name(failed)} counts as a success"
-        cut, end = commands[at].operator_at, fallback[-1].operator_at
-        if last[0].program in {"true", ":", "exit"} and not fallback[1:]:
-            better = f"{work.text[:cut].rstrip()} {work.text[end:]}".rstrip()
-        else:
-            better = f"{work.text[:cut]}|| {{ {work.text[cut + 2 : end].strip()}; exit 1; }}"
-            better += work.text[end:]
         has_case = any(one.program == "case" for one in commands)
-        return Objection(why, "" if has_case else job.write(better))
+        better = _pass_on_failure(work, commands[at], fallback)
+        return Objection(why, "" if has_case else job.write(_tolerate_pings(job, better)))
     return None
+
+
+def _find_failed_step(commands: Sequence[SimpleCommand], at: int) -> SimpleCommand | None:
+    """Return the last step whose failure reaches the operator of ``commands[at]``."""
+    steps = _list_steps(commands)
+    for command in filter(_is_work, reversed(commands[: at + 1])):
+        if command in steps:
+            return command
+        if not _follows_directly(commands, command, {"&&", "||", *PIPES}):
+            break  # only the ping's own failure does
+    return None
+
+
+def _pass_on_failure(work: Work, failed: SimpleCommand, fallback: Sequence[SimpleCommand]) -> str:
+    """Return the text in which the fallback after ``failed`` no longer hides its failure."""
+    cut, end = failed.operator_at, fallback[-1].operator_at
+    head, tail = work.text[:cut], work.text[end:]
+    if fallback[1:] or fallback[0].program not in {"true", ":", "exit"}:
+        return f"{head}|| {{ {work.text[cut + 2 : end].strip()}; exit 1; }}{tail}"
+    # Without any fallback, the next advice would be to add this one.
+    if _is_matcher(failed):
+        head = _add_fallback(head, failed, _MATCHER_FALLBACK)
+    return f"{head.rstrip()} {tail}".rstrip()
 
 
 def find_hiding_sequence(job: JobLine) -> Objection | None:
@@ -118,10 +141,21 @@ def find_hiding_sequence(job: JobLine) -> Objection | None:
     is_nested = any(one.level or one.operator == "||" for one in work.commands)
     if last.level or (is_nested and not reads_code):
         return Objection(f"{why}; add `|| exit` to the command")
-    later = work.commands[work.commands.index(last) + 1 :]
-    is_report = reads_code or not any(map(_is_work, later))
-    better = _save_exit_code(work, last) if is_report else _chain_commands(work, last)
-    return Objection(why, better and job.write(better))
+    steps = _list_steps(work.commands)
+    later = [one for one in steps if one.operator_at > last.operator_at]
+    if reads_code or not later:
+        better = _save_exit_code(work, last)
+    else:
+        better = _chain_commands(work, last, later[-1])
+    return Objection(why, better and job.write(_tolerate_pings(job, better)))
+
+
+def has_lenient_curl(job: JobLine) -> bool:
+    """Return whether a step of the job is a ``curl`` that succeeds on any HTTP status."""
+    for inner in job.list_inner_jobs():
+        if any(map(is_lenient_curl, _list_steps(_list_guarded(inner.work)))):
+            return True
+    return False
 
 
 def find_background(job: JobLine) -> Objection | None:
@@ -152,14 +186,52 @@ def _save_exit_code(work: Work, last: SimpleCommand) -> str:
     return f"{head}; code=$?; {tail.replace('$?', '${code}')}; exit $code"
 
 
-def _chain_commands(work: Work, first: SimpleCommand) -> str:
-    """Return the text with ``&&`` for the ``;`` after ``first``, and for each later one."""
-    text = work.text
-    for command in reversed(work.commands[work.commands.index(first) : -1]):
+def _chain_commands(work: Work, first: SimpleCommand, final: SimpleCommand) -> str:
+    """Return the text with ``&&`` for each ``;`` from ``first`` to the ``final`` step.
+
+    If a ping follows, it is still sent, and the line ends with the exit code of the steps.
+    """
+    commands, text, end = work.commands, work.text, -1
+    after = commands[commands.index(final) :]
+    closing = next((one for one in after if one.operator == ";"), None)
+    if closing and any(map(_is_work, commands[commands.index(closing) + 1 :])):
+        text, end = _save_exit_code(work, closing), commands.index(closing)
+    for command in reversed(commands[commands.index(first) : end]):
         at = command.operator_at
         if command.operator == ";" and text[at + 1 :].strip():
             text = f"{text[:at].rstrip()} && {text[at + 1 :].lstrip()}"
     return text
+
+
+def _tolerate_pings(job: JobLine, text: str) -> str:
+    """Return the text in which a monitor that is down can't fail the steps before ``&& PING``."""
+    work = parse_work(text, job.line, job.work.shell)
+    commands = work.commands if work else ()
+    for ping in reversed(list_pings([one for one in commands if _is_work(one)])):
+        if _follows_directly(commands, ping, {"&&"}) and ping.operator not in PIPES:
+            text = _add_fallback(text, ping, "true")
+    return text
+
+
+def _add_fallback(text: str, command: SimpleCommand, fallback: str) -> str:
+    """Return the text with ``{ COMMAND || FALLBACK; }``, which hides no other command's failure."""
+    start, end = command.words[0].start, len(text[: command.operator_at].rstrip())
+    return f"{text[:start]}{{ {text[start:end]} || {fallback}; }}{text[end:]}"
+
+
+def _follows_directly(
+    commands: Sequence[SimpleCommand], command: SimpleCommand, operators: Collection[str]
+) -> bool:
+    """Return whether the command follows one of the operators, without a group of its own."""
+    at = commands.index(command)
+    return at > 0 and commands[at - 1].operator in operators and not command.keywords
+
+
+def _list_steps(commands: Sequence[SimpleCommand]) -> list[SimpleCommand]:
+    """Return the commands whose failure is the job's; a ping to a monitor is none of them."""
+    working = [command for command in commands if _is_work(command)]
+    pings = list_pings(working)
+    return [command for command in working if command not in pings]
 
 
 def _list_guarded(work: Work) -> Sequence[SimpleCommand]:
@@ -201,11 +273,11 @@ def _list_hidden_commands(
 ) -> Iterator[tuple[SimpleCommand, SimpleCommand]]:
     """Yield each command whose failure a ``;`` discards, and the command before that ``;``."""
     fallbacks = {one for _, fallback in _list_fallbacks(commands) for one in fallback[:-1]}
-    pending = None
+    steps, pending = _list_steps(commands), None
     for command, following in pairwise(commands):
         if command.program == "exit" and _is_failure(command):
             pending = None
-        elif _is_work(command) and command not in fallbacks:
+        elif command in steps and command not in fallbacks:
             pending = command
         if pending and command not in fallbacks and _discards_exit_code(command, following):
             yield pending, command
@@ -272,8 +344,7 @@ def _tolerate_matchers(job: JobLine) -> str:
     if any(_ends_early(one) for one in commands):
         return ""
     for command in reversed([one for one in commands if _is_matcher(one)]):
-        start, end = command.words[0].start, len(text[: command.operator_at].rstrip())
-        text = f"{text[:start]}{{ {text[start:end]} || [ $? = 1 ]; }}{text[end:]}"
+        text = _add_fallback(text, command, _MATCHER_FALLBACK)
     has_pipe = any(one.operator in PIPES for one in commands)
     return job.write_with_pipefail(text) if has_pipe else job.write(text)
 

@@ -21,6 +21,8 @@ class FindingKind(StrEnum):
     """What the check can't know about this machine."""
     DOUBT = "doubt"
     """The line runs, but may not mean what it meant without Gorilla."""
+    CURL = "curl"
+    """Lines have a ``curl`` that succeeds on any HTTP status."""
     CLUSTER = "cluster"
     """The connection, the rights and the cluster's version."""
     OTHER_SCHEDULE = "otherSchedule"

@@ -103,7 +103,8 @@ def _is_news(plan: Plan, finding: Finding) -> bool:
     if finding.kind is FindingKind.OTHER_SCHEDULE:
         names = {job.name for job in plan.report.jobs if job.line.number == finding.line}
         return not any(one.name in names for one in plan.departures)
-    return finding.kind is not FindingKind.DOUBT
+    # The draft has these too, with the numbers that the lines have in the user's own crontab.
+    return finding.kind not in {FindingKind.DOUBT, FindingKind.CURL}
 
 
 def _describe_consequences(plan: Plan) -> Iterator[str]:

@@ -9,7 +9,7 @@ import click
 
 from gorilla.cli.crontab.check import CheckReport
 from gorilla.cli.crontab.crontab_lines import Crontab
-from gorilla.cli.crontab.doubts import Doubt
+from gorilla.cli.crontab.doubts import Doubt, advise_once
 from gorilla.cli.crontab.findings import Finding, FindingKind
 from gorilla.cli.crontab.install_draft import Draft, Drafter
 from gorilla.cli.crontab.invocations import may_use_gorilla
@@ -102,7 +102,7 @@ def _group_doubts(draft: Draft, report: CheckReport) -> dict[int, list[Doubt]]:
     checked = [one._replace(number=draft.source_numbers[one.number]) for one in report.doubts]
     unique = {(one.number, one.kind): one for one in (*checked, *draft.doubts)}
     groups: dict[int, list[Doubt]] = {}
-    for doubt in sorted(unique.values(), key=lambda one: one.number):
+    for doubt in advise_once(unique.values()):
         groups.setdefault(doubt.number, []).append(doubt)
     return groups
 
@@ -153,8 +153,9 @@ def _build_refusal(
     problems: Sequence[Finding],
 ) -> CommandError:
     """Show each problem, and each doubt with the ways to decide it."""
+    advised = {draft.source_numbers.get(problem.line, 0) for problem in problems}
     for line_doubts in doubts.values():
-        _show_doubts(out, source, line_doubts)
+        _show_doubts(out, source, advise_once(line_doubts, advised))
         for advice in _advise(source, line_doubts):
             out.say(f"  {advice}")
     for problem in problems:

@@ -288,6 +288,8 @@ def _is_plain_guard(commands: Sequence[SimpleCommand], at: int) -> bool:
     keywords = [word for one in commands[: at + 1] for word in one.keywords if word.isalpha()]
     if keywords[-1:] in (["if"], ["elif"]):
         return True
+    while at and commands[at - 1].operator in PIPES:
+        at -= 1
     pipeline = next(split_pipelines(commands[at:]), ())
     if not pipeline or not _find_next_condition(commands[at:]):
         return False

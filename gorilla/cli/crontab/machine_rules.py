@@ -85,7 +85,10 @@ def find_dispatcher(job: JobLine) -> Objection | None:
 
 def find_machine_work(job: JobLine) -> Objection | None:
     """Maintenance of a machine must run on every machine."""
-    found = re.search(_MACHINE_WORK_PATTERN, _join_words(job.work))
+    guard = find_guard(job.work.commands)
+    # A guard such as `systemctl is-active` maintains nothing, and has a rule of its own.
+    commands = job.work.commands[guard.work_at if guard and guard.may_differ else 0 :]
+    found = re.search(_MACHINE_WORK_PATTERN, _join_words(job.work._replace(commands=commands)))
     if found is None:
         return None
     why = f"`{found[0]}` probably belongs to each machine, but only one machine would run it"

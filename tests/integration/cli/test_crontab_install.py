@@ -356,6 +356,37 @@ def test_a_crontab_that_is_unknown_or_has_changed_is_not_replaced(
     assert (machine.writes, machine.backups, starters()) == (0, [], {})
 
 
+def test_one_note_lists_the_lines_with_a_lenient_curl_by_the_users_numbers(machine):
+    machine.add_program("curl", "")
+    machine.write("0 2 * * * logrotate a\n0 3 * * * curl http://a/\n0 4 * * * curl http://b/\n")
+
+    ran = machine.install("--local", "logrotate")
+    checked = gorilla("crontab", "check", home=machine.home / ".config", **machine.environment)
+
+    pattern = r"line (\d+): (?:note: )?curl without .*? also in line (\d+)"
+    assert (ran.code, checked.code) == (0, 0)
+    assert re.findall(pattern, ran.err) == [("4", "5")]
+    assert re.findall(pattern, checked.out) == [("5", "6")]
+
+
+def test_a_line_with_several_doubts_or_a_problem_gets_one_remedy(machine):
+    machine.write("0 2 * * * logrotate a; job\n0 3 * * * gorilla cron a -c logrotate | job\n")
+
+    first, second = re.findall("Write: (.*)", machine.install().err)
+
+    assert first.endswith("logrotate a; job # gorilla: local")
+    assert second.endswith("-c 'logrotate | job'")
+
+
+def test_a_guard_that_was_moved_before_gorilla_is_not_sent_back(machine):
+    machine.write("0 3 * * * uname | grep Linux && gorilla cron cron/a -c job\n")
+
+    ran = machine.install()
+
+    assert ran.code == 0
+    assert "move it into -c" not in ran.err
+
+
 def test_a_refused_file_is_not_taken_for_installed_if_the_crontab_ends_like_it(machine):
     machine.write("# only this\n")
     (machine.home / "on-write").write_text("exit 1")

@@ -6,7 +6,7 @@ import pytest
 
 from gorilla.cli.crontab.convert import Decisions, convert_crontab
 from gorilla.cli.crontab.crontab_lines import Cron, parse_crontab
-from gorilla.cli.crontab.doubts import differ_only_in_digest, find_doubts
+from gorilla.cli.crontab.doubts import advise_once, differ_only_in_digest, find_doubts
 from gorilla.cli.crontab.shell_words import parse_shell_line
 from gorilla.cli.terminal.tables import render_view
 from tests.support.cli.cron_model import read_command
@@ -27,6 +27,7 @@ PROGRAMS = {
     "gorilla": GORILLA,
     "dump": '#!/bin/sh\necho "rows $*"; echo noise >&2; exit "$CODE"\n',
     "tell": '#!/bin/sh\necho "$*" >> told\n',
+    "curl": '#!/bin/sh\necho "$*" >> pinged; exit 7\n',  # the monitor is down
     "is-primary": '#!/bin/sh\nexit "$CODE"\n',
 }
 
@@ -149,6 +150,8 @@ def test_a_doubt_is_the_same_before_and_after_the_conversion_until_accepted(comm
         "dump || exit 1; tell",
         "dump || (sleep 5; dump)",
         "dump && test -s /a",
+        "dump && { curl -fsS https://a.test/1 || true; }",
+        "dump; code=$?; curl -fsS https://a.test/$code; exit $code",
         "set -e; dump; tell",
         "set -o pipefail; dump | gzip",
         "sh -ec 'dump; tell'",
@@ -178,6 +181,11 @@ def test_a_sound_line_is_not_doubtful(command):
         "(dump || tell failed) > out",
         "dump || true",
         "dump | grep -v rows",
+        "dump && grep -c x /dev/null || true",
+        "dump; curl -fsS https://a.test/1",
+        "dump && curl -fsS https://a.test/1 || true",
+        "curl https://hc-ping.test/1/start; dump; curl https://hc-ping.test/1/$?",
+        "tell a; dump; curl -o /dev/null https://a.test/1",
         "[ $(date +\\%Y) -gt 2000 ] && dump",
     ],
 )
@@ -524,3 +532,55 @@ def test_a_long_line_is_converted_unless_debians_cron_may_read_it():
     line = f"{DAILY}dump {'a' * 1000}"
 
     assert [convert(line, cron).converted for cron in (Cron.CRONIE, Cron.DEBIAN, None)] == [1, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("command", "kinds", "remedy"),
+    [
+        ("apt-get update; apt-get upgrade", ["machineWork", "lastCommand"], "# gorilla: local"),
+        ("pgrep a || systemctl start a", ["machineWork", "guard"], "# gorilla: local"),
+        ("systemctl is-active a && dump", ["guard"], "a && gorilla cron"),
+        ("ps ax | grep -q dump || dump &", ["guard", "background"], "mark a watchdog as local"),
+        ("dump | grep -v a || true", ["filter", "lastCommand"], "[ $? = 1 ]"),
+        ("dump &> log", ["background"], "> log 2>&1"),
+    ],
+)
+def test_a_line_gets_all_its_reasons_but_only_one_remedy(command, kinds, remedy):
+    result = convert(DAILY + command)
+
+    first, *others = advise_once(result.doubts)
+
+    assert [doubt.kind for doubt in (first, *others)] == kinds
+    assert remedy in first.text
+    assert not [doubt for doubt in others if ". " in doubt.text or "; " in doubt.text]
+    assert result.notes == []
+
+
+def test_an_upload_with_curl_is_a_step_whose_failure_counts():
+    (doubt,) = convert(f"{DAILY}dump; curl -fT rows https://a.test/").doubts
+
+    assert doubt.better.endswith("'dump && curl -fT rows https://a.test/'")
+
+
+@pytest.mark.parametrize(
+    ("command", "is_noted"),
+    [
+        ("curl -s https://a.test/ > /dev/null 2>&1", True),
+        ("cd /a && timeout 9 /usr/bin/curl -sofile --fail-early https://a.test/", True),
+        ("flock /a -c 'curl https://a.test/monitor'", True),
+        ("dump && curl -T rows https://a.test/", True),
+        ("curl -sSfL https://a.test/", False),
+        ("curl --fail-with-body https://a.test/", False),
+        ("curl -K /etc/a.curl", False),
+        ("curl ftp://a.test/", False),
+        ("dump && curl -s https://a.test/", False),
+        ("echo curl https://a.test/", False),
+        ("curl https://a.test/ # gorilla: accept", False),
+        ("curl https://a.test/ # gorilla: local", False),
+    ],
+)
+def test_a_curl_whose_work_may_fail_unnoticed_is_noted_and_never_rewritten(command, is_noted):
+    result = convert(DAILY + command, writes_certain=True)
+
+    assert any("curl -fsS" in note.text for note in result.notes) == is_noted
+    assert (result.doubts, result.settled) == ([], [])
