@@ -117,7 +117,8 @@ class _Request(NamedTuple):
 @flag(
     "--restore",
     "Install FILE, such as a backup, without converting it, and update the cluster's record of the "
-    "jobs that this machine starts.",
+    "jobs that this machine starts. This discards every edit since FILE was saved; to stop using "
+    "Gorilla and keep your edits, run gorilla crontab uninstall.",
 )
 @flag("--no-wait", "Don't wait until cron has started gorilla.")
 @YES_OPTION
@@ -155,6 +156,11 @@ def install(cli: CliState, /, **given: Any) -> None:
         cleanup.enter_context(url_file.provided())
         plan = _make_plan(cli, request, daemon, installed, files, url_file, cleanup)
         show_plan(cli, plan, notifier, daemon.cron or Cron.DEBIAN)
+        if request.restore and plan.changes_crontab:
+            cli.out.warn(
+                "--restore discards every edit since FILE was saved. To stop using Gorilla and "
+                "keep your edits, run gorilla crontab uninstall instead."
+            )
         if plan.needs_consent:
             question = "Install this crontab?" if plan.changes_crontab else "Go on?"
             cli.confirm(question, yes=request.yes)

@@ -1,4 +1,4 @@
-"""What ``gorilla crontab install`` keeps on this machine: its lock, backups and proof."""
+"""What ``crontab install`` and ``uninstall`` keep on this machine: a lock, backups and proof."""
 
 import fcntl
 import os
@@ -43,7 +43,7 @@ class InstallFiles:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                text = "Another gorilla crontab install is running for this user; wait for its end."
+                text = "Another gorilla crontab install or uninstall is running; wait for its end."
                 raise CommandError(text, ExitCode.CONFLICT) from None
             yield
 

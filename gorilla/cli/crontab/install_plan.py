@@ -16,6 +16,7 @@ from gorilla.cli.crontab.install_sharing import describe_starters, describe_twin
 from gorilla.cli.crontab.invocations import is_notifier
 from gorilla.cli.crontab.notifier_check import check_notifier_output
 from gorilla.cli.invocation import CliState
+from gorilla.cli.terminal.output import Output
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_join
 from gorilla.text.unicode import escape_invisible
@@ -54,16 +55,12 @@ class Plan(NamedTuple):
 
 def show_plan(cli: CliState, plan: Plan, notifier: NotifierOptions, cron: Cron) -> None:
     out = cli.out
-    old, new = plan.before.lines, plan.draft.crontab.lines
-    if out.form == "table":
-        for text in difflib.unified_diff(old, new, "installed", "new", n=0, lineterm=""):
-            out.write(escape_invisible(text.expandtabs(1)) + "\n")
-        out.flush()
+    show_difference(plan.before, plan.draft.crontab, out)
     descriptions = (
         *_describe_lines(plan),
         *_describe_consequences(plan),
         *_describe_sharing(plan),
-        *_describe_edits(plan),
+        *map(describe_departure, plan.departures),
         *plan.other_schedules,
     )
     for text in descriptions:
@@ -80,6 +77,14 @@ def show_plan(cli: CliState, plan: Plan, notifier: NotifierOptions, cron: Cron) 
     )
     for text in warnings:
         out.warn(text)
+
+
+def show_difference(old: Crontab, new: Crontab, out: Output) -> None:
+    if out.form != "table":
+        return
+    for text in difflib.unified_diff(old.lines, new.lines, "installed", "new", n=0, lineterm=""):
+        out.write(escape_invisible(text.expandtabs(1)) + "\n")
+    out.flush()
 
 
 def _describe_lines(plan: Plan) -> Iterator[str]:
@@ -140,10 +145,10 @@ def _describe_sharing(plan: Plan) -> Iterator[str]:
     yield from describe_twins(joining, others, plan.prefix)
 
 
-def _describe_edits(plan: Plan) -> Iterator[str]:
-    for one in plan.departures:
-        outcome = f"It remains on {', '.join(one.others)}." if one.others else "It then ends."
-        yield f"This machine will leave the schedule {one.schedule!r} of {one.name}. {outcome}"
+def describe_departure(departure: Departure) -> str:
+    _, name, schedule, others = departure
+    outcome = f"It remains on {', '.join(others)}." if others else "It then ends."
+    return f"This machine will leave the schedule {schedule!r} of {name}. {outcome}"
 
 
 def _list_unchecked_jobs(report: CheckReport) -> set[int]:

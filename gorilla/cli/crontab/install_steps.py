@@ -1,6 +1,6 @@
 """Carries out an installation's plan, and says what is done if a step fails or is interrupted."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -8,13 +8,16 @@ from typing import Final
 import msgspec
 
 from gorilla.cli.crontab.check import register_jobs
+from gorilla.cli.crontab.crontab_lines import Crontab
 from gorilla.cli.crontab.daemon import Daemon
+from gorilla.cli.crontab.install_departures import Departure
 from gorilla.cli.crontab.install_files import InstallFiles
 from gorilla.cli.crontab.install_notifier import UrlFile
 from gorilla.cli.crontab.install_plan import Plan
 from gorilla.cli.crontab.install_review import describe_finding
 from gorilla.cli.crontab.install_signals import defer_signals
 from gorilla.cli.crontab.proof import Proof, remove_proof_lines, strip_proof_lines
+from gorilla.cli.crontab.unwrapping import has_scheduled_jobs
 from gorilla.cli.crontab.user_crontab import CutCrontabError, UserCrontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import current_user
@@ -103,17 +106,12 @@ class Installation:
             self._out.say(f"{current_user()} has no cron job.")
 
     def _replace_crontab(self) -> None:
-        before = strip_proof_lines(self._installed.content or b"")
-        backup = self._files.save_backup(before if before.strip() else _BACKUP_OF_NOTHING)
-        self._files.forget_proof()
+        crontab = self._plan.draft.crontab
         try:
-            self._installed.replace(self._plan.draft.crontab.encode())
+            backup = replace_crontab(self._installed, crontab, self._files, self._out)
         except CommandError as error:
             if error.code is ExitCode.UNKNOWN:
-                self._show_way_back(backup)
                 self._store_url()
-            else:
-                backup.unlink()
             raise
         self._is_installed = True
         self._outcome.backup = str(backup)
@@ -127,8 +125,12 @@ class Installation:
             self._url_file.store()
 
     def _show_way_back(self, backup: Path) -> None:
-        self._out.say(f"To go back: gorilla crontab install --restore {shell_quote(backup)}")
-        self._out.say(f"While the cluster is away: crontab - < {shell_quote(backup)}")
+        if has_scheduled_jobs(self._plan.draft.crontab):
+            self._out.say("To go back to plain cron, with all edits: gorilla crontab uninstall")
+        if has_scheduled_jobs(self._plan.before):
+            self._out.say("The backup is the previous crontab, which already used Gorilla.")
+        show_undo_command(backup, self._out)
+        self._out.say(f"The same while the cluster is away: crontab - < {shell_quote(backup)}")
 
     def _register(self) -> None:
         # The lines are installed, so one that never starts must be reported as missed.
@@ -145,27 +147,8 @@ class Installation:
             self._out.say(f"Registered the jobs{news}.")
 
     def _leave(self) -> None:
-        kept = 0
-        for departure in self._plan.departures:
-            body, name = departure.send(), departure.name
-            what = f"the schedule {departure.schedule!r} of {name}"
-            if body.left:
-                self._outcome.left_schedules += 1
-                self._out.say(f"Left {what}{', which has ended' if body.ended else ''}.")
-            else:
-                leave = shell_join(
-                    "gorilla", "job", "leave", name, "--schedule", departure.schedule
-                )
-                kept += 1
-                self._out.say(
-                    f"Could not leave {what}. If another token started it: {leave}", "bad"
-                )
-        if kept:
-            raise CommandError(
-                f"The cluster may still expect {format_count(kept, 'old schedule')} from this "
-                "machine. Leave with that token, or let an operator run gorilla job dismiss.",
-                ExitCode.CONFLICT,
-            )
+        leave_schedules(self._plan.departures, self._out)
+        self._outcome.left_schedules = len(self._plan.departures)
 
     def _prove(self, proof: Proof) -> None:
         seen = proof.run(self._installed, self._out)
@@ -174,4 +157,47 @@ class Installation:
         self._out.say(
             "Cron has started gorilla, which has read the crontab and reached the cluster "
             f"{seen.cluster_name}.{zone}"
+        )
+
+
+def replace_crontab(
+    installed: UserCrontab, crontab: Crontab, files: InstallFiles, out: Output
+) -> Path:
+    """Save a backup, install ``crontab``, and return the backup. Defer signals around this call."""
+    before = strip_proof_lines(installed.content or b"")
+    backup = files.save_backup(before if before.strip() else _BACKUP_OF_NOTHING)
+    files.forget_proof()
+    try:
+        installed.replace(crontab.encode())
+    except CommandError as error:
+        if error.code is ExitCode.UNKNOWN:
+            out.say(f"To put the previous crontab back: crontab - < {shell_quote(backup)}")
+        else:
+            backup.unlink()
+        raise
+    return backup
+
+
+def show_undo_command(backup: Path, out: Output) -> None:
+    restore = shell_join("gorilla", "crontab", "install", "--restore", str(backup))
+    out.say(f"To undo this change, and discard every later edit: {restore}")
+
+
+def leave_schedules(departures: Sequence[Departure], out: Output) -> None:
+    """Leave all the schedules, or raise an error."""
+    kept = 0
+    for departure in departures:
+        body, name = departure.send(), departure.name
+        what = f"the schedule {departure.schedule!r} of {name}"
+        if body.left:
+            out.say(f"Left {what}{', which has ended' if body.ended else ''}.")
+        else:
+            leave = shell_join("gorilla", "job", "leave", name, "--schedule", departure.schedule)
+            kept += 1
+            out.say(f"Could not leave {what}. If another token started it: {leave}", "bad")
+    if kept:
+        raise CommandError(
+            f"The cluster may still expect {format_count(kept, 'old schedule')} from this "
+            "machine. Leave with that token, or let an operator run gorilla job dismiss.",
+            ExitCode.CONFLICT,
         )

@@ -540,7 +540,7 @@ def test_the_printed_way_back_leaves_no_schedule(machine, starters, has_crontab)
     if has_crontab:
         machine.write(NIGHTLY)
     ran = machine.install("-", text=machine.head + NIGHTLY)
-    [words] = re.findall("To go back: gorilla crontab install (.*)", ran.err)
+    [words] = re.findall("To undo this change.*: gorilla crontab install (.*)", ran.err)
 
     assert machine.run(*shlex.split(words), "--yes").code == ExitCode.OK
     assert re.fullmatch(re.escape(NIGHTLY) if has_crontab else "#.*\n", machine.lines)
@@ -652,7 +652,7 @@ def test_a_signal_removes_the_proofs_line_and_keeps_an_edit(machine, number, req
         process.send_signal(number)
         err = process.stderr.read()
 
-    assert "Another gorilla crontab install is running" in rival.err
+    assert "Another gorilla crontab install or uninstall is running" in rival.err
     assert process.returncode in {128 + number, -number}
     assert "Not finished: the proof by cron." in err
     assert machine.lines.splitlines()[1:] == ["# edit"]
