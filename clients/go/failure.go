@@ -48,6 +48,38 @@ var failureReplacements = sync.OnceValue(func() []replacement {
 	}
 })
 
+// queryPatterns are a query's field, and the signs of a random value, as in failure_text.py.
+type queryPatterns struct{ field, wordsOrNumbers, randomRun *regexp.Regexp }
+
+var compileQueryPatterns = sync.OnceValue(func() queryPatterns {
+	return queryPatterns{
+		field:          regexp.MustCompile(`([?&;][\w.%\[\]-]*=|\?)([^\s&;?"'<>\\=][^\s&;?"'<>\\]*)`),
+		wordsOrNumbers: regexp.MustCompile(`^(?:[a-z_-]+|[0-9_-]+)$`),
+		randomRun:      regexp.MustCompile(`[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}|[A-Za-z0-9]{16}`),
+	}
+})
+
+// isRandom reports whether a part of a URL looks like a generated key.
+func (p queryPatterns) isRandom(text string) bool {
+	if len(text) < 16 || p.wordsOrNumbers.MatchString(text) {
+		return false
+	}
+	// In Base64, punctuation may interrupt every long run.
+	hasBothCases := text != strings.ToLower(text) && text != strings.ToUpper(text)
+	return hasBothCases && strings.ContainsAny(text, "0123456789") || p.randomRun.MatchString(text)
+}
+
+func maskQuerySecrets(text string) string {
+	patterns := compileQueryPatterns()
+	return patterns.field.ReplaceAllStringFunc(text, func(field string) string {
+		parts := patterns.field.FindStringSubmatch(field)
+		if name, value := parts[1], parts[2]; patterns.isRandom(value) {
+			return name + "***"
+		}
+		return field
+	})
+}
+
 // cleanFailure returns the end of a text, printable and without the secrets that Gorilla can
 // recognise. Nodes do the same, but a secret should not leave this machine.
 func cleanFailure(text string) string {
@@ -55,6 +87,6 @@ func cleanFailure(text string) string {
 	for _, r := range failureReplacements() {
 		text = r.pattern.ReplaceAllString(text, r.with)
 	}
-	text = strings.TrimRightFunc(text, unicode.IsSpace)
+	text = strings.TrimRightFunc(maskQuerySecrets(text), unicode.IsSpace)
 	return strings.TrimLeft(strings.ToValidUTF8(text[max(0, len(text)-failureSizeMax):], ""), "\n")
 }

@@ -452,12 +452,21 @@ function warnOfMilliseconds(options) {
 
 // Failure texts
 
+/** Whether a part of a URL looks like a generated key. */
+function isRandom(text) {
+  if (text.length < 16 || /^(?:[a-z_-]+|[0-9_-]+)$/.test(text)) return false;
+  // In Base64, punctuation may interrupt every long run.
+  const isMixed = [/[a-z]/, /[A-Z]/, /[0-9]/].every((kind) => kind.test(text));
+  return isMixed || /[0-9a-f]{8}(?:-[0-9a-f]{4}){3}|[a-z0-9]{16}/i.test(text);
+}
+
 /** Return the end of a text, printable and without the secrets that Gorilla can recognise. Nodes do the same. */
 function cleanFailureText(text, bytesMax = FAILURE_BYTES_MAX) {
   const maskPassword = (url) => {
     const [colon, at] = [url.indexOf(":", 1), url.lastIndexOf("@")];
     return colon > 0 && colon < at ? `${url.slice(0, colon)}:***${url.slice(at)}` : url;
   };
+  const maskRandomValue = (field, name, value) => (isRandom(value) ? `${name}***` : field);
   const clean = text
     // biome-ignore lint/suspicious/noControlCharactersInRegex: these are a terminal's escape sequences
     .replace(/(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]?|\x1b[\]PX^_][^\x07\x1b\n]*\x07?|\x1b[ -/]*[0-~]/g, "")
@@ -468,7 +477,8 @@ function cleanFailureText(text, bytesMax = FAILURE_BYTES_MAX) {
     .replace(/([?&;]\w*(?:password|passwd|pwd|secret|token)=)[^\s&]+/gi, "$1***")
     .replace(/(authorization[\\"']* *[:=] *[\\"']*bearer +)[^\s\\"']+/gi, "$1***")
     .replace(/(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)[\\"']* *[:=] *[\\"']*)[^\s\\"']{16,}/g, "$1***")
-    .replace(/(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)=)\S+|(gorilla_)[\w-]{20,}/g, "$1$2***");
+    .replace(/(GORILLA_(?:TOKEN|LOCK_TOKEN|SESSION)=)\S+|(gorilla_)[\w-]{20,}/g, "$1$2***")
+    .replace(/([?&;][\w.%[\]-]*=|\?)([^\s&;?"'<>\\=][^\s&;?"'<>\\]*)/g, maskRandomValue);
   const bytes = new TextEncoder().encode(clean.trimEnd()).slice(-bytesMax);
   const start = bytes.findIndex((byte) => byte >> 6 !== 0b10); // not in the middle of a character
   return new TextDecoder().decode(bytes.slice(start < 0 ? bytes.length : start)).replace(/^\n+/, "");

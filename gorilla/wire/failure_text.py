@@ -42,6 +42,12 @@ _SECRET_AFTER_NAME: Final = re.compile(
     r"|(gorilla_)[\w-]{20,}",
     re.ASCII,
 )
+_QUERY_VALUE: Final = re.compile(
+    r"""(?:[?&;][\w.%\[\]-]*=|\?)([^\s&;?"'<>\\=][^\s&;?"'<>\\]*)""", re.ASCII
+)
+_RANDOM_RUN: Final = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}|[A-Za-z0-9]{16}")
+_WORDS_OR_NUMBERS: Final = re.compile(r"[a-z_-]+|[0-9_-]+")
+_RANDOM_CHARS_MIN: Final = 16
 
 
 class KnownSecret(NamedTuple):
@@ -54,7 +60,7 @@ class KnownSecret(NamedTuple):
 def clean_failure_text(
     data: bytes | str, secrets: Collection[KnownSecret] = (), *, is_cut: bool = False
 ) -> str:
-    """Return the end of ``data`` as printable text without passwords in URLs and Gorilla's tokens.
+    """Return the end of ``data`` as printable text without secrets in URLs and Gorilla's tokens.
 
     Secrets are masked before the text is cut.
 
@@ -93,6 +99,23 @@ def _find_recognisable_secrets(text: str) -> Iterator[tuple[int, int]]:
         yield from (token.span() for token in _LOCK_TOKEN_IN_PATH.finditer(text, *path.span()))
     for named in _SECRET_AFTER_NAME.finditer(text):
         yield named.end(named.lastindex or 0), named.end()
+    yield from find_query_secrets(text)
+
+
+def find_query_secrets(text: str) -> Iterator[tuple[int, int]]:
+    """Yield the spans of random values in queries; many errors show a URL without its host."""
+    for field in _QUERY_VALUE.finditer(text):
+        if is_random(field[1]):
+            yield field.span(1)
+
+
+def is_random(text: str) -> bool:
+    """Return whether a part of a URL looks like a generated key."""
+    if len(text) < _RANDOM_CHARS_MIN or _WORDS_OR_NUMBERS.fullmatch(text):
+        return False
+    # In Base64, punctuation may interrupt every long run.
+    is_mixed = all(re.search(kind, text) for kind in ("[a-z]", "[A-Z]", "[0-9]"))
+    return is_mixed or bool(_RANDOM_RUN.search(text))
 
 
 def _find_known_secrets(text: str, secrets: Collection[KnownSecret]) -> Iterator[tuple[int, int]]:

@@ -1,4 +1,4 @@
-"""Output of failed runs with its clean form, which Python and JavaScript must agree on."""
+"""Output of failed runs with its clean form, which all clients must agree on."""
 
 TOKEN = "Zk3-Zk3_Zk3-Zk3_Zk3-Zk3_"
 
@@ -13,6 +13,12 @@ FAILURE_TEXTS: list[tuple[bytes | str, str]] = [
     ("amqp://u:hun\x1b[0mter\x002@h", "amqp://u:***@h"),
     (r'{"url":"mysql:\/\/u:hunter2@h"}', r'{"url":"mysql:\/\/u:***@h"}'),
     ("jdbc:x://h/d?user=u&sslPassword=hunter2&a=1", "jdbc:x://h/d?user=u&sslPassword=***&a=1"),
+    ("GET https://h/run?code=Zk3xT9qLm2Vb7RwYp0Hs&a=1 500", "GET https://h/run?code=***&a=1 500"),
+    ("url: '/x?a=1&amp;f[h]=0123456789abcdef0123' (", "url: '/x?a=1&amp;f[h]=***' ("),
+    ("/x?Zk3xT9qLm2Vb7RwYp0Hs== /x?s=Zk3x-T9qL_m2%2Bb7R/w==", "/x?*** /x?s=***"),
+    ("/x?to=/y?id=0b5f1c2e-1111-4222-8333-444444444444", "/x?to=/y?id=***"),
+    ("/x?action=Export2025&f=shop-2025-05-04.sql", "/x?action=Export2025&f=shop-2025-05-04.sql"),
+    ("/x?a=characteristically&n=1234567890123456", "/x?a=characteristically&n=1234567890123456"),
     ("ssh://git@host:22/x, http://h:80/ a@b", "ssh://git@host:22/x, http://h:80/ a@b"),
     (f"Bearer gorilla_{TOKEN}, gorilla_jobs", "Bearer gorilla_***, gorilla_jobs"),
     (f"+ GORILLA_LOCK_TOKEN={TOKEN} x", "+ GORILLA_LOCK_TOKEN=*** x"),

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 from urllib.parse import quote, unquote
 
-from gorilla.wire.failure_text import KnownSecret
+from gorilla.wire.failure_text import KnownSecret, find_query_secrets, is_random
 
 _NESTING_MAX: Final = 4
 """How deep quoted lines are followed, as in ``-c 'ssh db "mysql -pSECRET"'``."""
@@ -51,7 +51,6 @@ _PUBLIC_VARIABLES: Final = frozenset({"HOME", "LOGNAME", "OLDPWD", "PATH", "PWD"
 
 _URL_PATTERN: Final = r"(?<=://)\S+"
 _WEB_URL_PATTERN: Final = r"https?://[^\s/]*([^\s?]*)"
-_RANDOM_PATTERN: Final = r"(?i)[0-9a-f]{8}(?:-[0-9a-f]{4}){3}|[a-z0-9]{16}"
 _LOGIN_PATTERN: Final = r"(?:--[\w-]+=)?[\w.-]+[:/](?!/)(.+)@(?!sha256:)"
 """``user:password@host`` without a scheme, and Oracle's ``user/password@database``."""
 
@@ -209,14 +208,12 @@ def _find_url_secrets(word: str) -> Iterator[tuple[str, str]]:
         user, colon, password = url.rpartition("@")[0].partition(":")
         if colon:
             yield f"{user}:", password
-        elif "/" not in user and _is_random(user):
+        elif "/" not in user and is_random(user):
             yield "://", user
     for path in re.findall(_WEB_URL_PATTERN, word):
-        yield from (("/", part) for part in re.findall(r"[\w:$-]+", path) if _is_random(part))
-
-
-def _is_random(text: str) -> bool:
-    return bool(re.search(_RANDOM_PATTERN, text)) and not re.fullmatch(r"[a-z_-]+|[\d_-]+", text)
+        yield from (("/", part) for part in re.findall(r"[\w:$-]+", path) if is_random(part))
+    for start, end in find_query_secrets(word):
+        yield word[start - 1], word[start:end]
 
 
 def _list_forms(context: str, value: str) -> Iterator[KnownSecret]:
