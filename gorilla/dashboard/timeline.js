@@ -12,8 +12,11 @@ const WAIT_ENDS = new Map([
   ["unclaimed", "the node did not respond"],
   ["replaced", "the owner sent a new request"],
   ["session_ended", "the session ended"],
-  ["refused", "a policy or a limit refused the grant"],
+  ["refused", "a pause, the job's attempts, a policy or a limit prevented the grant"],
+  ["no_attempt", "the run before it had used the last attempt of the due time"],
 ]);
+/** The end of a run gives its standbys their turns within this time. */
+const TURN_MS_MAX = 5000;
 
 /** @typedef {object} Happening
  * @property {number} ms
@@ -74,6 +77,13 @@ function endOfHold(hold) {
   };
 }
 
+/** @type {(why: string) => Pick<Happening, "kind" | "tone" | "words">} */
+const endOfWait = (why) => ({
+  kind: why,
+  tone: "",
+  words: (who, what) => ["Not acquired:", " ", who, " waited for ", what, `; ${WAIT_ENDS.get(why) ?? why}`],
+});
+
 /** @type {(entry: HoldEntryBody | WaitEntryBody) => Happening[]} */
 function ofEntry(entry) {
   const common = { ms: instant(entry.endedAtMs ?? entry.endedAt ?? 0), owner: entry.owner, resource: entry.resource };
@@ -82,15 +92,7 @@ function ofEntry(entry) {
     const { onceFor: label, fencingToken, failure, grantedAt } = entry;
     return end ? [{ ...common, ...end, label, fencingToken, failure, startedMs: instant(grantedAt) }] : [];
   }
-  const why = WAIT_ENDS.get(entry.why) ?? entry.why;
-  return [
-    {
-      ...common,
-      kind: entry.why,
-      tone: "",
-      words: (who, what) => ["Not acquired:", " ", who, " waited for ", what, `; ${why}`],
-    },
-  ];
+  return [{ ...common, ...endOfWait(entry.why), startedMs: entry.beganAtMs }];
 }
 
 /** @typedef {NonNullable<OverviewBody["mishaps"]>[number]} Mishap */
@@ -134,7 +136,18 @@ function ofJob(job) {
   return [...listed, ...firsts];
 }
 
-/** Adds the runs of jobs; a failure that both have is merged.
+/** The history says only "refused". For a job with a limit of attempts, that follows the end of an unsuccessful run.
+ * @type {(wait: Happening, happenings: Happening[], jobs: JobBody[]) => boolean} */
+function hadNoAttemptLeft({ kind, resource, ms, startedMs = ms }, happenings, jobs) {
+  const job = kind === "refused" && jobs.find((listed) => listed.resource === resource);
+  if (!job || !job.schedules.some((schedule) => schedule.attempts)) return false;
+  const recorded = happenings.filter((run) => run.resource === resource && run.label && run.fencingToken);
+  const stopped = job.runs.filter((run) => run.outcome === "unknown" || run.outcome === "lost");
+  const ends = [...recorded.map((run) => run.ms), ...stopped.map((run) => run.atMs)];
+  return ends.some((endMs) => Math.max(startedMs, ms - TURN_MS_MAX) <= endMs && endMs <= ms);
+}
+
+/** Adds what the jobs know: their runs, and why standbys were refused. A failure that both have is merged.
  * @type {(happenings: Happening[], jobs: JobBody[]) => Happening[]} */
 function withRuns(happenings, jobs) {
   /** @param {Happening} one */
@@ -147,7 +160,8 @@ function withRuns(happenings, jobs) {
       known ? { ...known, dueMs: run.dueMs, machine: run.machine, failure: run.failure ?? known.failure } : run,
     );
   }
-  return [...merged.values()];
+  const all = [...merged.values()];
+  return all.map((wait) => (hadNoAttemptLeft(wait, all, jobs) ? { ...wait, ...endOfWait("no_attempt") } : wait));
 }
 
 /** @param {IncidentsBody} page */

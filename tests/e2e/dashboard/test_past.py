@@ -64,6 +64,40 @@ async def test_force_release_stays_visible_among_many_timed_out_waits(tmp_path, 
         assert console_errors(page) == []
 
 
+async def test_timeline_says_that_a_standby_had_no_attempt_left(tmp_path, database):
+    async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
+        url = nodes.url("n1")
+        start = {"timeout": 600, "schedule": "@yearly", "attempts": 1}
+
+        async def queue_standby(job: str) -> asyncio.Task:
+            async def wait() -> str:
+                body = start | {"owner": "web-2", "wait": 50}
+                async with (
+                    aiohttp.ClientSession() as session,
+                    session.post(f"{url}/api/v1/locks/{job}", json=body) as response,
+                ):
+                    return (await response.json())["code"]
+
+            standby = asyncio.create_task(wait())
+            while not (await ask(url, "GET", f"jobs/{job}"))["waiting"]:
+                assert not standby.done()
+            return standby
+
+        run = await ask(url, "POST", "locks/mail", owner="web-1", **start)
+        standby = await queue_standby("mail")
+        await release_as_failed(url, run, "disk full")
+        assert await standby == "attempts_exhausted"
+        await ask(url, "POST", "locks/dump", owner="web-1", **start)
+        standby = await queue_standby("dump")
+        await ask(url, "PUT", "jobs/dump/pause", **{"for": 600})
+        assert await standby == "job_paused"
+
+        await page.open(f"{url}/#/past")
+        await page.until("web-2 waited for dump; a pause, ", "#view", within_s=30)
+        await page.until("web-2 waited for mail; the run before it had used the last", "#view")
+        assert console_errors(page) == []
+
+
 async def test_new_event_appears_in_the_history_view_within_seconds(tmp_path, database):
     async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
         url = nodes.url("n1")
