@@ -46,9 +46,12 @@ from gorilla.client.errors import (
     Overdue,
     Unavailable,
 )
+from gorilla.client.origins import read_machine_name
+from gorilla.wire.job_origins import repair_machine_name
 
 if TYPE_CHECKING:
     from gorilla.cli.run.outage_messages import OutageMessages
+    from gorilla.wire.bodies import RunBody
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -63,6 +66,7 @@ CAMPAIGN_PAUSE_S_MAX: Final = 30.0
 """Bounds in seconds of the pause before the next election campaign. The pause doubles each time,
 and is reset after a leadership term that outlasts the maximum pause."""
 
+_MACHINE_LOOKUP_DEADLINE_S: Final = 5.0
 _OWN_EXIT_CODES: Final = range(1, 128)
 """The codes of a command that has failed by itself; a shell reports a signal with a higher one."""
 
@@ -421,7 +425,7 @@ def run_job(cli: CliState, words: tuple[str, ...], options: JobOptions) -> int:
             return 128 + signalled.number
         except GorillaError as error:
             is_new = outages is None or outages.note_failure(error)
-            if not is_new or (options.is_mailed and _has_failed_elsewhere(error)):
+            if not is_new or (options.is_mailed and _has_failed_elsewhere(cli, options, error)):
                 return explain_error(error).code
             return _report_skipped_start(cli, options, error)
         return job.run(lock).code
@@ -435,7 +439,7 @@ def _share_outage_messages(cli: CliState, options: JobOptions) -> "OutageMessage
     return OutageMessages(cli.settings.endpoints, options.resource)
 
 
-def _has_failed_elsewhere(error: GorillaError) -> bool:
+def _has_failed_elsewhere(cli: CliState, options: JobOptions, error: GorillaError) -> bool:
     """Return whether the last attempt has failed on another machine, whose cron mails that.
 
     A run that was lost or killed, as by a shutdown, may have sent no mail, so its standbys do.
@@ -443,7 +447,22 @@ def _has_failed_elsewhere(error: GorillaError) -> bool:
     last = isinstance(error, AttemptsExhausted) and error.problem and error.problem.last_attempt
     if not last or last.outcome != "failed" or last.exit_code not in _OWN_EXIT_CODES:
         return False
-    return not last.owner.startswith(f"{current_user()}:")
+    return not _has_run_here(cli, options.resource, last)
+
+
+def _has_run_here(cli: CliState, resource: str, run: "RunBody") -> bool:
+    """Return whether this user has done a job's run on this machine."""
+    if not run.owner.startswith(f"{current_user()}:"):
+        return False
+    # Clones share the host name in their owners; only the job's record has their own names.
+    try:
+        job = cli.client(deadline_s=_MACHINE_LOOKUP_DEADLINE_S).jobs.show(resource)
+    except GorillaError:
+        return True
+    for listed in job.runs:
+        if listed.fencing_token == run.fencing_token and listed.machine:
+            return listed.machine == repair_machine_name(read_machine_name())
+    return True
 
 
 def _report_skipped_start(cli: CliState, options: JobOptions, error: GorillaError) -> int:
@@ -489,12 +508,17 @@ def record_unstarted_run(cli: CliState, options: JobOptions, failure: StartError
         cli.out.warn(f"the cluster may not know of this failure: {explain_error(error).sentence}")
 
 
+def _is_second_start_here(cli: CliState, options: JobOptions, error: AlreadyDone) -> bool:
+    has_default_owner = options.owner.startswith(f"{current_user()}:")
+    if error.done is None or not has_default_owner or has_controlling_terminal():
+        return False
+    return _has_run_here(cli, options.resource, error.done)
+
+
 def _report_done_work(cli: CliState, options: JobOptions, error: AlreadyDone) -> None:
     """Report who has done the work; warn if this machine's scheduler has started it twice."""
-    sentence, start, here = explain_error(error).sentence, options.scheduled_start, current_user()
-    owners = (options.owner, error.done.owner if error.done else "")
-    is_own = all(owner.startswith(f"{here}:") for owner in owners)
-    if is_own and start is not None and not start.is_explicit and not has_controlling_terminal():
+    sentence, start = explain_error(error).sentence, options.scheduled_start
+    if start is not None and not start.is_explicit and _is_second_start_here(cli, options, error):
         is_explained = error.problem is not None and error.problem.schedule_warning
         doubt = None if is_explained else start.describe_zone_doubt()
         cli.out.warn(

@@ -302,12 +302,9 @@ class JobLockAcquirer:
             lock = self._acquire_through_outages()
         finally:
             self._leave_local_queue()
-        self._note_service()
-        return lock
-
-    def _note_service(self) -> None:
         if self._outages is not None:
             self._outages.note_service()
+        return lock
 
     def _note_outage(self) -> bool:
         """Record that the cluster does not serve; return whether this start may say so."""
@@ -485,7 +482,8 @@ class JobLockAcquirer:
                 return self._send_acquire_request(0)
             except (LockHeld, CoolingDown) as error:
                 self._leave_local_queue()
-                self._note_service()
+                if self._outages is not None:
+                    self._outages.note_conflict(error)
                 refuse_endless_wait(
                     self._client, options.resources, options.mode, is_any=options.is_any
                 )

@@ -271,6 +271,32 @@ def test_standbys_send_no_mail_about_a_failure_but_about_a_run_that_died(machine
     assert "failed with SIGTERM" in start("shut-down")[2]
 
 
+def test_clones_with_their_own_names_are_different_machines(machine):
+    def start(name: str, program: str, clone: str) -> tuple[int, str, str]:
+        line = f"gorilla cron {name} {YEARLY} --attempts 1 {program}"
+        return machine.run(line, GORILLA_MACHINE=clone)
+
+    start("cloned", "true", "clone-1")
+    start("cloned-failing", "false", "clone-1")
+
+    assert start("cloned", "true", "clone-2") == (0, "", "")
+    assert start("cloned-failing", "false", "clone-2") == (ExitCode.REFUSED, "", "")
+    assert "no other machine did its work" in start("cloned", "true", "clone-1")[2]
+
+
+def test_a_long_run_is_mailed_once(machine):
+    call(machine.url, "POST", "/api/v1/locks/long", {"owner": "worker", "timeout": 600})
+    line = "gorilla cron long --schedule '*/2 * * * * *' --time-zone UTC true"
+
+    # A start that is overdue on arrival does not learn who holds the lock.
+    mails = []
+    until(lambda: mails.append(machine.run(line)) or not mails[-1][2], "a start is silent")
+
+    assert "the next due time came" in mails[0][2]
+    assert mails[-1] == (ExitCode.REFUSED, "", "")
+    assert "the next due time came" in machine.run(line, **BY_HAND)[2]
+
+
 def test_an_outage_is_mailed_once_and_again_after_the_cluster_has_served(machine):
     with gated_endpoint(machine.url) as gate:
         settings = {"GORILLA_ENDPOINTS": gate.url, "TMPDIR": str(machine.home)}

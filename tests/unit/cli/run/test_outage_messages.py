@@ -2,18 +2,21 @@
 
 import os
 
+import msgspec
 import pytest
 
 from gorilla.cli.run import outage_messages
 from gorilla.cli.run.outage_messages import OUTAGE_GAP_S_MAX, OutageMessages
 from gorilla.client.errors import (
     AlreadyDone,
+    LockHeld,
     OutcomeUnknown,
     Overdue,
     Refusal,
     Unauthenticated,
     Unavailable,
 )
+from gorilla.wire.problem_body import ProblemBody
 
 REFUSAL = Refusal(code="any", status=409, detail="refused")
 
@@ -94,9 +97,48 @@ def test_an_outage_that_never_ends_is_printed_again_each_day(monkeypatch):
     assert printed == [0, 24, 48]
 
 
+def held_by(fencing_token):
+    holder = {"owner": "same", "expireAt": "2027-03-01T00:00:00", "fencingToken": fencing_token}
+    fields = {"type": "", "title": "", "status": 409, "detail": "held", "code": "lock_held"}
+    fields |= {"errorMessage": "held"}
+    problem = msgspec.convert(fields | {"requestId": "r", "holder": holder}, ProblemBody)
+    return LockHeld(msgspec.structs.replace(REFUSAL, problem=problem))
+
+
+def is_printed_behind(fencing_token, job="job"):
+    waiter = start(job)
+    waiter.note_conflict(held_by(fencing_token))
+    return waiter.note_failure(Overdue(REFUSAL))
+
+
+def test_each_long_run_is_printed_once_for_each_job_and_machine(state, monkeypatch):
+    assert [is_printed_behind(token) for token in (7, 7, 8, 8)] == [True, False, True, False]
+    assert not start().note_failure(held_by(8))  # with --no-wait
+    assert len(list(state.glob("gorilla/*/*"))) == 1
+    assert (is_printed_behind(8, "other"), is_printed_behind(8)) == (True, False)
+    assert start().note_failure(Overdue(REFUSAL))  # no run is known to be the cause
+    assert start().note_outage()
+    monkeypatch.setenv("GORILLA_MACHINE", "web-2")
+    assert is_printed_behind(8)
+
+
+def test_a_run_that_never_ends_is_printed_again_each_day(monkeypatch):
+    now_s, utime = 0, os.utime
+    monkeypatch.setattr(os, "utime", lambda file: utime(file, (now_s, now_s)))
+    printed = []
+
+    for hour in range(50):
+        now_s = 1_800_000_000 + 3_600 * hour
+        if is_printed_behind(7):
+            printed.append(hour)
+
+    assert printed == [0, 24, 48]
+
+
 def test_every_start_prints_without_a_directory(monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", os.devnull)
 
     start().note_service()
 
     assert (start().note_outage(), start().note_outage()) == (True, True)
+    assert (is_printed_behind(7), is_printed_behind(7)) == (True, True)
