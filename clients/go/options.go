@@ -27,7 +27,8 @@ type Options struct {
 
 	// Shared admits other shared holders, but no exclusive one.
 	Shared bool
-	// Limit admits that many holders, as a semaphore does. All must give the same limit.
+	// Limit admits that many holders, as a semaphore does. All must give the same limit,
+	// unless a policy sets it.
 	Limit int
 
 	// Owner is the holder's name for people and policies; by default a unique one. Calls with the

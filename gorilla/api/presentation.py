@@ -14,14 +14,13 @@ from gorilla.diagnosis.problems import (
     describe_spellings,
 )
 from gorilla.domain import lease_clock
-from gorilla.domain.commands import SHARED, Policy
+from gorilla.domain.commands import EXCLUSIVE, SHARED, Policy
 from gorilla.domain.events import WaitLink
-from gorilla.domain.explanations import Explanation
+from gorilla.domain.explanations import Explanation, LimitInForce
 from gorilla.domain.holders import HOLDER_PART_SEPARATOR, identity_of, owner_of
 from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import FinishedRun, Lease, Paused, Session
 from gorilla.domain.state.results import Checkpoint, JobPause
-from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.domain.table import TableReader
 from gorilla.service.locks.concerns import LockConcern, QueueSummary
 from gorilla.service.locks.reads import LeaseView, LockView, WaiterView
@@ -30,6 +29,7 @@ from gorilla.wire.bodies import (
     CheckpointBody,
     ConcernBody,
     HeldLockBody,
+    LimitInForceBody,
     LockBody,
     LockStateBody,
     QueueBody,
@@ -223,6 +223,8 @@ def held_lock_body(view: LeaseView) -> HeldLockBody:
         body = replace(
             body, holders=view.holders if view.holders > 1 else UNSET, waiting=view.waiting or UNSET
         )
+    if view.limit_in_force is not None:
+        body = replace(body, limit_in_force=_limit_in_force_body(view.limit_in_force))
     return _with_optional_fields(body, lease)
 
 
@@ -305,6 +307,7 @@ def lock_state_body(view: LockView, concern: LockConcern | None = None) -> LockS
         held=view.held,
         mode="shared" if view.slots == SHARED else "exclusive",
         limit=max(1, view.slots),
+        limit_in_force=_limit_in_force_body(view.limit_in_force),
         holders=tuple(map(held_lock_body, view.holders)),
         waiters=tuple(map(_waiter_body, view.waiters)),
         more_waiters=view.more_waiters or UNSET,
@@ -344,6 +347,13 @@ def _mode_or_unset(slots: int) -> Literal["shared"] | UnsetType:
 def _limit_or_unset(slots: int) -> int | UnsetType:
     """Return the limit on holders, or UNSET if the limit is 1 or the lock is shared."""
     return slots if slots > 1 else UNSET
+
+
+def _limit_in_force_body(limit: LimitInForce | None) -> LimitInForceBody | UnsetType:
+    if limit is None:
+        return UNSET
+    policy = UNSET if limit.policy_prefix is None else limit.policy_prefix
+    return LimitInForceBody(limit=limit.holders, policy=policy)
 
 
 def _waiter_body(view: WaiterView) -> WaiterBody:
@@ -396,6 +406,7 @@ def explanation_body(
         holders=tuple(holders),
         has_it_for=UNSET if explanation.own_ms is None else ms_to_seconds(explanation.own_ms),
         first_waits_for=tuple(map(wait_chain_link_body, explanation.first_waits_for)) or UNSET,
+        limit_in_force=_limit_in_force_body(explanation.limit),
         cooling=ms_to_seconds(explanation.cooling_ms) if explanation.cooling_ms else UNSET,
         lock_delay=lock_delay_body(explanation.lost_by, explanation.delay_ms)
         if explanation.delay_ms
@@ -494,6 +505,7 @@ def policy_body(policy: Policy) -> PolicyBody:
         owners=policy.owners or UNSET,
         reuse=UNSET if policy.reuse else False,
         lock_delay=_seconds_or_unset(policy.lock_delay_ms),
+        limit=policy.limit or UNSET,
     )
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from gorilla.api.presentation import lock_delay_body, pause_body, run_body, wait_chain_link_body
 from gorilla.api.router import ESCAPE_SLASH_HINT
-from gorilla.domain.commands import SHARED
+from gorilla.domain.commands import EXCLUSIVE, SHARED
 from gorilla.domain.events import WaitEndReason, WaitLink
 from gorilla.domain.outcomes import (
     AlreadyDone,
@@ -35,7 +35,6 @@ from gorilla.domain.outcomes import (
     TimedOut,
     TtlTooShort,
 )
-from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.service.access.quotas import QuotaExceededError, RateExceededError
 from gorilla.service.access.rights import ForbiddenError
 from gorilla.service.access.tokens import SenderRevokedError
@@ -138,7 +137,7 @@ _MESSAGES_BY_WAIT_END_REASON: Final = {
     WaitEndReason.HUNG_UP: "The caller has gone; nothing was done.",
     WaitEndReason.ALREADY_DONE: "The label was done while the request waited, and has been "
     "forgotten since; nothing was done.",
-    WaitEndReason.REFUSED: "The request's turn came, but the cluster could not grant the lock; "
+    WaitEndReason.REFUSED: "The cluster could not grant the lock to the waiting request; "
     "nothing was done: try again.",
 }
 
@@ -342,10 +341,16 @@ def _describe_slots_conflict(outcome: HoldMismatch) -> str:
         how = "mode exclusive and limit 1"
     else:
         how = "mode shared" if outcome.slots == SHARED else f"a limit of {outcome.slots}"
-    return (
+    detail = (
         f"{outcome.lock!r} is held or queued for with {how}: request the same until the lock is "
         "free."
     )
+    if outcome.slots > EXCLUSIVE:
+        detail += (
+            " To change the limit of a counted lock that is in use, let a policy set it: gorilla "
+            "policy set PREFIX --limit N. Requests with any limit of 2 or more are then accepted."
+        )
+    return detail
 
 
 @refusal_problem.register

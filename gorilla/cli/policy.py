@@ -20,9 +20,10 @@ from gorilla.cli.options import (
     option,
     selector_option,
 )
+from gorilla.cli.policy_side_effects import describe_side_effects
 from gorilla.cli.terminal.tables import Cell, Column, StyledText
 from gorilla.cli.terminal.times import seconds_between
-from gorilla.client.errors import GorillaError, NotFound
+from gorilla.client.errors import GorillaError, NotFound, RequestRefused
 from gorilla.text.quantities import format_duration, format_exact_duration
 from gorilla.wire.bodies import HOLDERS_MAX, HeldLockBody
 from gorilla.wire.policies import PolicyBody
@@ -62,6 +63,7 @@ def list_(cli: CliState, resource: str | None) -> None:
         "gorilla policy set '' --max-timeout 1h       # all locks",
         "gorilla policy set monthly/ --min-gap 25d --failed-runs-do-not-count",
         "gorilla policy set printer/ --lock-delay 30s",
+        "gorilla policy set exports/ --limit 8        # whatever limit the workers request",
         "gorilla policy set deploy/free/ --no-rules   # exempt from the rules of deploy/",
     ],
 )
@@ -86,6 +88,12 @@ def list_(cli: CliState, resource: str | None) -> None:
     "--max-holders N",
     "The most holders that a shared or counted lock may have at once. A request with a higher "
     "--limit is refused.",
+    IntegerRange(1, HOLDERS_MAX),
+)
+@option(
+    "--limit N",
+    "The limit of the counted locks, instead of the limits that their requests state. It applies "
+    "only to requests with a --limit of 2 or more. Lowering it takes no lock away.",
     IntegerRange(1, HOLDERS_MAX),
 )
 @option("--min-gap SECONDS", "Minimum time from one grant to the next.", WAIT_TYPE)
@@ -130,7 +138,8 @@ def set_(
     """Set the rules for all locks whose names begin with PREFIX.
 
     The empty prefix '' matches all locks. The new rules replace all previous rules of that prefix,
-    and apply to every grant from now on.
+    and apply to every grant from now on. Policies are not merged, so a warning names the rules that
+    no longer apply.
 
     A lock that is already held keeps its remaining time, but --max-timeout and --max-lifetime limit
     its extensions. That can terminate a running job, so a warning lists the locks that are
@@ -148,10 +157,21 @@ def set_(
             if no_rules
             else "Give at least one rule, or --no-rules to exempt the prefix."
         )
+    before = _try_list_policies(cli)
     made = cli.client().policies.set(prefix, **given)
     cli.out.show_all([made], _COLUMNS, _format_policy_row)
+    for warning in describe_side_effects(made, before):
+        cli.out.warn(warning)
     if made.max_timeout or made.max_lifetime:
         _try_warn_of_shortened_holds(cli, made.prefix)
+
+
+def _try_list_policies(cli: CliState) -> Sequence[PolicyBody] | None:
+    """Return the policies, or None if they can't be read, which must not prevent a change."""
+    try:
+        return cli.client().policies.list().policies
+    except RequestRefused:
+        return None
 
 
 def _try_warn_of_shortened_holds(cli: CliState, prefix: str) -> None:
@@ -254,11 +274,19 @@ def _format_policy_row(policy: PolicyBody) -> list[Cell]:
         _format_optional_duration(policy.max_timeout),
         _format_optional_duration(policy.max_lifetime),
         _format_optional_duration(policy.max_wait),
-        None if policy.max_holders is UNSET else policy.max_holders,
+        _format_holders(policy),
         _format_min_gap(policy),
         _format_optional_duration(policy.lock_delay),
         owners,
     ]
+
+
+def _format_holders(policy: PolicyBody) -> Cell:
+    if policy.limit is UNSET:
+        return None if policy.max_holders is UNSET else policy.max_holders
+    if policy.max_holders is UNSET:
+        return f"limit {policy.limit}"
+    return f"{policy.max_holders}, limit {policy.limit}"
 
 
 def _format_min_gap(policy: PolicyBody) -> str | None:

@@ -134,7 +134,8 @@ def refuse_if_blocked_by_outer_hold(
     if not around:
         return
     is_shared = state.mode == SHARED
-    has_room = is_shared if mode == SHARED else not is_shared and len(around) < state.limit
+    limit = state.limit_in_force.limit if state.limit_in_force else state.limit
+    has_room = is_shared if mode == SHARED else not is_shared and len(around) < limit
     if not has_room:
         raise HeldOutside(around[-1])
 

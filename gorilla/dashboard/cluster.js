@@ -120,6 +120,7 @@ function policyRow(policy) {
     length("gap between grants:", policy.minGap),
     length("pause after a lost holder:", policy.lockDelay),
     policy.maxHolders !== undefined && `up to ${count(policy.maxHolders, "holder", "holders")}`,
+    policy.limit !== undefined && `counted locks have a limit of ${figure(policy.limit)}`,
     policy.failedRunsCount === false && "no gap after a failed run",
     policy.reuse === false && "no reuse of an owner's hold",
     policy.owners && `only for ${policy.owners.map(readable).join(", ")}`,

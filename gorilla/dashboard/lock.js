@@ -105,6 +105,19 @@ function queueSentence({ waiters, moreWaiters = 0, held }) {
   return [count(waiting, "is waiting, for ", "are waiting, the first for "), age(waiters[0].since), "."];
 }
 
+/** The limit of a counted lock, and where it comes from.
+ * @param {LockStateBody} state */
+function limitSentence({ limitInForce, holders }) {
+  if (!limitInForce) return null;
+  const { limit, policy } = limitInForce;
+  const source =
+    policy === undefined
+      ? [`Its limit is ${figure(limit)}, the smallest that was requested.`]
+      : ["The policy for ", policy ? named(policy) : "all locks", ` sets its limit to ${figure(limit)}.`];
+  const isOver = holders.length > limit;
+  return sentence(source, isOver && " The holders keep it, but nobody else gets it until they are below the limit.");
+}
+
 /** What a holder, or the first in the queue, waits for itself.
  * @param {ExplanationBody} why */
 function chains({ holders, firstWaitsFor = [], resource }) {
@@ -157,10 +170,11 @@ function verdict(state, why, job, cluster) {
   const hold =
     holders.find((one) => one.fencingToken === concern?.fencingToken) ?? (holders.length === 1 ? holders[0] : null);
   const work = hold && workLink(hold);
+  const words = hasProblem ? problemWords(state, why, job) : lockWords(state, why, job);
   return element(
     "div",
     concern || hasProblem ? "verdict concern" : "verdict",
-    element("div", "", hasProblem ? problemWords(state, why, job) : lockWords(state, why, job), chains(why)),
+    element("div", "", words, limitSentence(state), chains(why)),
     work && Object.assign(work, { className: "button main" }),
     job && pauseButtons(job, cluster),
   );
@@ -224,7 +238,7 @@ function holdFacts(hold, isServed) {
 
 /** Those who have held it longest come first: a lock may have a thousand holders.
  * @type {(state: LockStateBody, isServed: boolean) => Part} */
-function holdersPart({ holders, concern, mode, limit }, isServed) {
+function holdersPart({ holders, concern, mode, limit, limitInForce }, isServed) {
   const told = holders.filter((hold, at) => at < HOLDERS_MAX || hold.fencingToken === concern?.fencingToken);
   const hasActs = isServed && mayBreak(holders[0].resource);
   const rows = told.map((hold) => {
@@ -242,7 +256,7 @@ function holdersPart({ holders, concern, mode, limit }, isServed) {
   const more = holders.length - told.length;
   return section(
     "Holders",
-    mode === "shared" ? "shared" : `${figure(holders.length)} of ${figure(limit)} taken`,
+    mode === "shared" ? "shared" : `${figure(holders.length)} of ${figure(limitInForce?.limit ?? limit)} taken`,
     table("Holders", [["Holder", "text"], ["Held for", "num"], ...(hasActs ? [["Action", "act"]] : [])], rows),
     more > 0 &&
       remark(
@@ -264,6 +278,7 @@ function wishOf({ anyOf, resources, mode = "exclusive", limit = 1 }, state) {
   if (anyOf) return ["takes this lock or ", names.length ? listed(names) : "another", ", whichever is free first"];
   if (resources) return ["needs it together with ", names.length ? listed(names, " and ") : "others"];
   if (mode === state.mode && limit === state.limit) return null;
+  if (state.limitInForce?.policy !== undefined) return null; // its own limit decides nothing
   return mode === "shared"
     ? "wants to share it"
     : limit > 1

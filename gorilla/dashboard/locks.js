@@ -65,9 +65,10 @@ async function askOverview(query) {
 const partRemark = (found) => found.isPart && remark(`This node can only count the first ${figure(PAGE_MAX)} holds.`);
 
 /** @param {HeldLockBody} hold */
-function holderOf({ owner, reason, limit = 1, holders = 1 }) {
-  if (limit === 1 && holders === 1) return [named(owner), reason && [" · ", named(reason)]];
-  if (limit === 1) return [`${figure(holders)} share it; `, named(owner), " was first"];
+function holderOf({ owner, reason, limit: requested = 1, limitInForce, holders = 1 }) {
+  if (requested === 1 && holders === 1) return [named(owner), reason && [" · ", named(reason)]];
+  if (requested === 1) return [`${figure(holders)} share it; `, named(owner), " was first"];
+  const limit = limitInForce?.limit ?? requested;
   const seats = Array.from({ length: limit <= SEATS_MAX ? limit : 0 }, (_, at) =>
     element("i", at < holders ? "" : "free"),
   );

@@ -40,6 +40,9 @@ from gorilla.domain.structs import (
 SHARED: Final = 0
 """The ``slots`` value for shared mode: any number of holders, provided that all use shared mode."""
 
+EXCLUSIVE: Final = 1
+"""The ``slots`` value of an exclusive lock."""
+
 ENTRY_VERSION: Final = 1
 """Version of the log entry format; an entry of a later version stops the node (never skipped)."""
 
@@ -347,6 +350,11 @@ class Policy(ReplicatedStruct, frozen=True):
         return 0
 
     @property
+    def limit(self) -> int:
+        """The limit of counted locks, which replaces the limits that their requests state."""
+        return 0
+
+    @property
     def min_gap_ms(self) -> int:
         """Minimum time between two grants of a lock: the absolute value of ``gap_ms``."""
         return abs(self.gap_ms)
@@ -376,6 +384,29 @@ class SetPolicyV3(SetPolicy, frozen=True, tag=40, gc=False):
     feature_level: ClassVar[int] = 3
 
     policy: PolicyV3
+
+
+class PolicyV7(PolicyV3, frozen=True, gc=False):
+    """A policy with the rule of cluster version 7; a subclass, like :class:`PolicyV3`."""
+
+    limit: Slots = 0
+
+
+class SetPolicyV7(SetPolicy, frozen=True, tag=75, gc=False):
+    """Like :class:`SetPolicy`, but for a :class:`PolicyV7`."""
+
+    feature_level: ClassVar[int] = 7
+
+    policy: PolicyV7
+
+
+def make_set_policy_command(policy: Policy) -> SetPolicy:
+    """Return the command of the lowest feature level that can carry ``policy``."""
+    if isinstance(policy, PolicyV7):
+        return SetPolicyV7(policy)
+    if isinstance(policy, PolicyV3):
+        return SetPolicyV3(policy)
+    return SetPolicy(policy)
 
 
 class DropPolicy(ReplicatedStruct, frozen=True, tag=15):
@@ -614,6 +645,7 @@ UnkeyedCommand = (
     | RenewAll
     | SetPolicy
     | SetPolicyV3
+    | SetPolicyV7
     | DropPolicy
     | RecordMembers
     | UndoGrant

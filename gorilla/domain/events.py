@@ -49,8 +49,9 @@ class WaitEndReason(StrEnum):
     SESSION_ENDED = "session_ended"
     """The waiter's session was closed or expired."""
     REFUSED = "refused"
-    """The waiter's turn came, but a policy, a limit or the terms of a job refused the grant. Below
-    cluster version 4, also used instead of ``ALREADY_DONE``."""
+    """The waiter's turn came, but a policy, a limit or the terms of a job refused the grant; or
+    a policy change left the wait deadlocked. Below cluster version 4, also used instead of
+    ``ALREADY_DONE``."""
     ALREADY_DONE = "already_done"
     """Another holder has completed the work for the same label."""
     GOT_ANOTHER = "got_another"

@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from gorilla.domain.commands import EXCLUSIVE
 from gorilla.domain.events import WaitLink
 from gorilla.domain.holders import identity_of, instance_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
@@ -36,6 +37,32 @@ class ExplainedHolder(msgspec.Struct, frozen=True, kw_only=True):
     that lock waits for, and so on."""
 
 
+class LimitInForce(msgspec.Struct, frozen=True):
+    """The number of holders at which a counted lock is full."""
+
+    holders: int
+    policy_prefix: str | None = None
+    """The prefix of the policy that sets the number, or None if the requests do."""
+    is_disputed: bool = False
+    """Whether the requests set the number, and some of them state a higher limit."""
+
+
+def find_limit_in_force(table: TableReader, lock: str) -> LimitInForce | None:
+    """Return the limit for the next grant of ``lock``; None unless it is used as a counted lock."""
+    requested = {lease.slots for lease in table.holders(lock)}
+    first_waiter = next(iter(table.waiters.queue(lock).values()), None)
+    if first_waiter is not None:
+        requested.add(first_waiter.slots)
+    smallest = min(requested, default=EXCLUSIVE)
+    if smallest <= EXCLUSIVE:
+        return None
+    policy = table.policy_of(lock)
+    allowed = table.wait_graph.capacity(lock).allowed_by(smallest)
+    if policy.limit or allowed < smallest:
+        return LimitInForce(allowed, policy.prefix)
+    return LimitInForce(allowed, is_disputed=len(requested) > 1)
+
+
 class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     """The reasons why an owner, or a new caller, can't acquire a lock now."""
 
@@ -62,6 +89,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     """The owner at the head of the queue, if anybody is ahead."""
     first_waits_for: tuple[WaitLink, ...] = ()
     """The chain of blockers of the first waiter, which may wait for more than this lock."""
+    limit: LimitInForce | None = None
     cooling_ms: int = 0
     """Time until the lock's policy allows the next grant, after a gap or a lock delay."""
     delay_ms: int = 0
@@ -115,6 +143,7 @@ def explain(
         others=len(others),
         first="" if first is None else owner_of(first.holder),
         first_waits_for=blockers,
+        limit=find_limit_in_force(table, lock),
         cooling_ms=max(0, table.cooling_until_ms(lock) - now_ms),
         delay_ms=max(0, delay_until_ms - now_ms),
         lost_by=lost_by,
@@ -189,6 +218,8 @@ def _format_explanation(explanation: Explanation) -> str:
         words.append(f"{who} already holds {explanation.lock!r}, for {left} more.")
     if explanation.holders or explanation.own_ms is None:
         words.append(_format_holders(explanation))
+    if explanation.limit is not None:
+        words.append(_format_limit(explanation.limit))
     if explanation.first:
         is_ahead = "is" if explanation.ahead == 1 else "are"
         words.append(
@@ -211,6 +242,15 @@ def _format_explanation(explanation: Explanation) -> str:
     chains += [explanation.first_waits_for] if not explanation.holders else []
     words += [_format_link(chain[0]) for chain in chains if chain]
     return " ".join(words)
+
+
+def _format_limit(limit: LimitInForce) -> str:
+    if limit.policy_prefix is not None:
+        which = repr(limit.policy_prefix) if limit.policy_prefix else "all locks"
+        return f"The policy for {which} sets its limit to {limit.holders}."
+    if limit.is_disputed:
+        return f"Its limit is {limit.holders}, the smallest of those that were requested."
+    return f"Its limit is {limit.holders}, as requested."
 
 
 def _format_link(link: WaitLink) -> str:

@@ -99,7 +99,8 @@ JOB_ORIGINS_LEVEL: Final = 6
 machine can leave a schedule, and no rule takes a registration for a start."""
 
 POLICY_LIMITS_LEVEL: Final = 7
-"""From this level on, a policy can set the limit of counted locks."""
+"""From this level on, a policy can set the limit of counted locks, and a policy change ends the
+waits that it leaves deadlocked."""
 
 LEAVE_GROUP_LEVEL: Final = 7
 """From this level on, an extension can take a lock out of its group."""

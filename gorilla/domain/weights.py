@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gorilla.domain import codec, limits
 from gorilla.domain.commands import (
+    EXCLUSIVE,
     Acquire,
     AcquireAll,
     AcquireV3,
@@ -22,7 +23,7 @@ from gorilla.domain.commands import (
     Renew,
     RenewAll,
 )
-from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.table import TableReader
 
 _SCANNED_PARTIES_PER_WEIGHT_UNIT: Final = 128

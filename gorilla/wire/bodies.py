@@ -204,6 +204,16 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     """Why this start of a scheduled job looks like a mistake; show it to a person."""
 
 
+class LimitInForceBody(WireBody, frozen=True, kw_only=True):
+    """The limit that decides about the next grant of a counted lock, and where it comes from."""
+
+    limit: Annotated[int, Meta(ge=1)]
+    """The lock is not granted while this many hold it. After a limit was lowered, more may."""
+    policy: str | UnsetType = UNSET
+    """The prefix of the policy that sets the limit. If absent, the limit is the smallest that the
+    holders and the first waiter requested."""
+
+
 class HeldLockBody(WireBody, frozen=True, kw_only=True):
     """A held lock as other callers see it: without its token."""
 
@@ -233,6 +243,8 @@ class HeldLockBody(WireBody, frozen=True, kw_only=True):
     """The number of holders; present only in lists, for a lock with several holders."""
     waiting: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
     """The number of waiters; present only in lists, for a lock that has waiters."""
+    limit_in_force: LimitInForceBody | UnsetType = UNSET
+    """Present only in lists, for a counted lock."""
 
 
 class LockListBody(WireBody, frozen=True, kw_only=True):
@@ -312,7 +324,9 @@ class LockStateBody(WireBody, frozen=True, kw_only=True):
     """Whether the lock is held."""
     mode: LockMode
     limit: Annotated[int, Meta(ge=1)]
-    """The maximum number of simultaneous holders."""
+    """The maximum number of simultaneous holders, as the first holder or waiter requested it."""
+    limit_in_force: LimitInForceBody | UnsetType = UNSET
+    """Present while the lock is held or waited for as a counted lock."""
     holders: tuple[HeldLockBody, ...]
     waiters: tuple[WaiterBody, ...]
     more_waiters: Annotated[int, Meta(ge=1)] | UnsetType = UNSET

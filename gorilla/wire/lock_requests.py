@@ -285,7 +285,7 @@ class AcquireBody(_JobRequest, frozen=True, kw_only=True):
 
     limit: _RequestedLimit | UnsetType = UNSET
     """The maximum number of simultaneous holders. All requests must give the same limit while the
-    lock is held or has waiters. Not allowed with mode shared."""
+    lock is held or has waiters, unless a policy sets the limit. Not allowed with mode shared."""
 
 
 # kw_only is omitted, so that msgspec puts the class's own field before the inherited ones.

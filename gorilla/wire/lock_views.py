@@ -8,6 +8,7 @@ from gorilla.wire.bodies import (
     FencingToken,
     HolderIdentity,
     HolderLimit,
+    LimitInForceBody,
     LockMode,
     Milliseconds,
     Owner,
@@ -83,6 +84,8 @@ class ExplanationBody(WireBody, frozen=True, kw_only=True):
     first_waits_for: tuple[LinkBody, ...] | UnsetType = UNSET
     """What the first waiter in the queue is waiting for, at this lock or others, as a chain of
     waits."""
+    limit_in_force: LimitInForceBody | UnsetType = UNSET
+    """Present while the lock is held or waited for as a counted lock."""
     cooling: Seconds | UnsetType = UNSET
     """Seconds for which a policy still delays the next grant."""
     lock_delay: LockDelayBody | UnsetType = UNSET

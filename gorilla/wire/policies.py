@@ -91,6 +91,16 @@ HolderLimit = Annotated[
     ),
     ParsedBy(parse_holder_limit),
 ]
+CountedLimit = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=HOLDERS_MAX,
+        description="The limit of the counted locks. It replaces the limit of every request that "
+        "has a limit of 2 or more, and must not be above maxHolders.",
+    ),
+    ParsedBy(parse_holder_limit),
+]
 
 
 class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -123,6 +133,7 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
     ) = UNSET
     """How long the next grant is delayed after a hold has expired or was force-released (seconds).
     A normal release causes no delay. Needs cluster version 3."""
+    limit: CountedLimit | UnsetType = UNSET
 
 
 class PolicyBody(WireBody, frozen=True, kw_only=True):
@@ -140,6 +151,7 @@ class PolicyBody(WireBody, frozen=True, kw_only=True):
     reuse: bool | UnsetType = UNSET
     """Whether an owner that acquires a lock again gets its existing hold; absent means true."""
     lock_delay: Seconds | UnsetType = UNSET
+    limit: CountedLimit | UnsetType = UNSET
 
 
 class PolicyListBody(WireBody, frozen=True, kw_only=True):

@@ -56,6 +56,7 @@ SEEDS = {
     "queueing": 8,
     "queueing5": 3,
     "queueing_churn": 4,
+    "limits": 6,
     "hang_ups": 3,
     "numbered": 4,
     "numbered5": 1,

@@ -18,7 +18,7 @@ from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import CONSISTENCY_PARAMETER, name_parameter, prefix_parameter
 from gorilla.api.presentation import policy_body
 from gorilla.domain.access import Right
-from gorilla.domain.commands import DropPolicy, Policy, PolicyV3, SetPolicy, SetPolicyV3
+from gorilla.domain.commands import DropPolicy, Policy, PolicyV3, PolicyV7, make_set_policy_command
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.locks.names import find_new_prefix_error, stored_name, stored_prefix
@@ -98,7 +98,14 @@ class PolicyRoutes(RouteGroup):
             call.parse_body_field("reuse", None) is not False,
             call.parse_body_field("lockDelay", 0),
         )
-        if delay_ms or not reuse:
+        limit = call.parse_body_field("limit", 0)
+        if policy.holders_max and limit > policy.holders_max:
+            call.errors.add(
+                "limit", f"must not be above maxHolders ({policy.holders_max}): raise both"
+            )
+        if limit:
+            policy = PolicyV7(**asdict(policy), reuse=reuse, lock_delay_ms=delay_ms, limit=limit)
+        elif delay_ms or not reuse:
             policy = PolicyV3(**asdict(policy), reuse=reuse, lock_delay_ms=delay_ms)
         for owner in policy.owners:
             if error := find_owner_error(owner):
@@ -132,14 +139,14 @@ class PolicyRoutes(RouteGroup):
         Applies to all locks with this prefix from now on, and replaces an earlier policy with
         exactly this prefix. A held lock keeps its remaining time, but maxTimeout and maxLifetime
         limit its extensions, which can end a running job. A minGap delay in progress takes the new
-        length; a lockDelay in progress keeps its old length. A policy without rules exempts its
-        locks from the policies of shorter prefixes.
+        length; a lockDelay in progress keeps its old length. A lower limit takes no lock away. A
+        policy without rules exempts its locks from the policies of shorter prefixes.
 
         Returns:
             The policy applies.
         """
         call.caller.require(Right.OPERATE, policy.prefix)
-        command = SetPolicyV3(policy) if isinstance(policy, PolicyV3) else SetPolicy(policy)
+        command = make_set_policy_command(policy)
         call.expect_outcome(await self._commands.submit_if_supported(command, key), Done)
         return policy_body(policy)
 

@@ -405,6 +405,8 @@ def _format_occupancy(body: LockStateBody) -> Cell:
     count = len(body.holders)
     if body.mode == SHARED:
         return f"shared by {count}"
+    if body.limit_in_force:
+        return f"held by {count} of {body.limit_in_force.limit}"
     return f"held by {count} of {body.limit}" if body.limit > 1 else "held"
 
 

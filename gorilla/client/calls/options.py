@@ -46,7 +46,8 @@ class AcquireOptions(TypedDict, total=False):
     mode: str | None
     """The lock mode: ``exclusive`` or ``shared``."""
     limit: int | None
-    """How many owners may hold the lock at once; all owners must give the same limit."""
+    """How many owners may hold the lock at once. All owners must give the same limit, unless a
+    policy sets it."""
     session: str | None
     """Id of the session in which the lock is held."""
     metadata: Any
@@ -348,6 +349,8 @@ class Rules(TypedDict, total=False):
     ``client.lock``, which sends further requests until its own wait is over."""
     max_holders: int | None
     """How many owners may hold a lock at once."""
+    limit: int | None
+    """The limit of the counted locks, which replaces every requested ``limit`` of 2 or more."""
     min_gap: float | timedelta | None
     """Minimum time between two consecutive grants of a lock."""
     failed_runs_count: bool | None

@@ -46,7 +46,8 @@ class LockOptions(TypedDict, total=False):
     mode: str
     """The lock mode: ``exclusive`` (the default) or ``shared``."""
     limit: int | None
-    """How many owners may hold the lock at once; all owners must give the same limit."""
+    """How many owners may hold the lock at once. All owners must give the same limit, unless a
+    policy sets it."""
     owner: str | None
     """The name of the holder. By default, the client generates a name for each thread or task,
     and generates a new one whenever that thread or task acquires a lock while it holds no

@@ -1,12 +1,15 @@
 """The rules for acquiring one lock, a group, or any one of several, with or without waiting."""
 
 from collections.abc import Iterable, Sequence
+from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
 
 from gorilla.domain import limits
 from gorilla.domain.commands import (
+    EXCLUSIVE,
     SHARED,
     Acquire,
     AcquireAll,
@@ -64,7 +67,7 @@ from gorilla.domain.rules.held_locks import (
 from gorilla.domain.state.blockers import BlockerFinder
 from gorilla.domain.state.deadlocks import SearchTooLargeError, StepBudget
 from gorilla.domain.state.policies import NO_POLICY, apply_cap, matches_owner_patterns
-from gorilla.domain.state.waiters import EXCLUSIVE, Waiter, is_blocked
+from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import BOUNDED_APPLY_LEVEL, BOUNDED_GAPS_LEVEL
 
@@ -263,7 +266,9 @@ def _find_conflict_with_own_leases(
 ) -> HoldMismatch | None:
     """Return how the request conflicts with the leases that the caller already holds, or None."""
     for lease in held_leases:
-        if lease.slots != request.slots:
+        if lease.slots != request.slots and not _accepts_other_limit(
+            state, lease.lock, lease.slots, request.slots
+        ):
             return HoldMismatch(
                 lease.lock, _classify_slot_conflict(lease.slots, request.slots), lease.slots
             )
@@ -327,9 +332,27 @@ def _find_slot_mismatch(state: WorkingState, request: Waiter) -> HoldMismatch | 
             queued = state.waiters.queue(lock).values()
             others = (each.slots for each in queued if each.party != request.party)
             slots = next(others, request.slots)
-        if max(slots, EXCLUSIVE) != max(request.slots, EXCLUSIVE):
+        # Shared and exclusive requests wait for each other.
+        if max(slots, EXCLUSIVE) == max(request.slots, EXCLUSIVE):
+            continue
+        if not _accepts_other_limit(state, lock, slots, request.slots):
             return HoldMismatch(lock, MismatchKind.SLOTS, slots)
     return None
+
+
+def _accepts_other_limit(state: WorkingState, lock: str, slots: int, requested_slots: int) -> bool:
+    """Return whether a lock that is in use with ``slots`` accepts a request with another limit.
+
+    It does while a policy sets the limit. Afterwards, it accepts each limit that a holder or waiter
+    still has, so that removing the policy too early fails no worker.
+    """
+    are_both_counted = slots > EXCLUSIVE and requested_slots > EXCLUSIVE
+    if not are_both_counted:
+        return False
+    if state.capacity(lock).policy_limit:
+        return True
+    parties = chain(state.records.holders(lock), state.waiters.queue(lock).values())
+    return requested_slots in map(attrgetter("slots"), parties)
 
 
 def _grant_or_queue(state: WorkingState, request: Waiter, *, may_wait: bool) -> UnreplayedOutcome:
@@ -422,18 +445,21 @@ def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedR
         if delay is not None and delay[1] == until_ms:
             return InLockDelay(lock, until_ms - state.now_ms, delay[2])
         return CoolingDown(lock, until_ms - state.now_ms)
-    holders, most = state.records.holders(lock), state.holders_max(lock)
+    holders, capacity = state.records.holders(lock), state.capacity(lock)
     before = len(holders)
-    alone = bool(holders) and holders[0].slots == EXCLUSIVE
-    if is_blocked(request.slots, before, most, has_exclusive_ahead=alone):
+    most = min(capacity.allowed_by_holders(holders), capacity.allowed_by(request.slots))
+    if before >= most:
         first = min(holders, key=state.lease_end_ms)
         return held_refusal(state, first, lock if request.is_group or request.is_any else "")
     ahead = ""
     for waiter in state.waiters.queue(lock).values():
         if waiter.competes_for(lock):
             ahead = ahead or waiter.holder
-            before, alone = before + 1, alone or waiter.slots == EXCLUSIVE
-            if is_blocked(request.slots, before, most, has_exclusive_ahead=alone):
+            before += 1
+            # Only the caller's own wait, which a grant replaces, can be in another mode.
+            if not (request.slots > EXCLUSIVE and waiter.slots == EXCLUSIVE):
+                most = min(most, capacity.allowed_by(waiter.slots))
+            if before >= most:
                 return ReservedForWaiter(lock, owner_of(ahead))
     return None
 

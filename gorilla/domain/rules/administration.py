@@ -3,6 +3,8 @@
 Access tokens use wall-clock times, because operators read them.
 """
 
+from contextlib import suppress
+
 from msgspec.structs import replace
 
 from gorilla.domain.access import (
@@ -14,10 +16,11 @@ from gorilla.domain.access import (
 )
 from gorilla.domain.commands import (
     DropPolicy,
+    Policy,
     RecordMembers,
     SetPolicy,
 )
-from gorilla.domain.events import MembersChanged
+from gorilla.domain.events import MembersChanged, WaitEndReason
 from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS
 from gorilla.domain.outcomes import (
     Done,
@@ -26,8 +29,9 @@ from gorilla.domain.outcomes import (
     UnreplayedOutcome,
 )
 from gorilla.domain.rules import gaps
+from gorilla.domain.state.deadlocks import SearchTooLargeError
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import FORMER_SECRETS_LEVEL
+from gorilla.domain.versions import FORMER_SECRETS_LEVEL, POLICY_LIMITS_LEVEL
 
 
 def set_policy(state: WorkingState, command: SetPolicy) -> UnreplayedOutcome:
@@ -40,9 +44,7 @@ def set_policy(state: WorkingState, command: SetPolicy) -> UnreplayedOutcome:
         return LimitReached("policies_max")
     if (refusal := gaps.policy_change_refusal(state)) is not None:
         return refusal
-    old_gap_ms = gaps.gap_length_ms(state, policy.prefix)
-    state.set_policy(policy, policy.prefix)
-    gaps.apply_policy_change(state, policy.prefix, old_gap_ms)
+    _replace_policy(state, policy.prefix, policy)
     return Done()
 
 
@@ -51,10 +53,27 @@ def drop_policy(state: WorkingState, command: DropPolicy) -> UnreplayedOutcome:
         return NotFound()
     if (refusal := gaps.policy_change_refusal(state)) is not None:
         return refusal
-    old_gap_ms = gaps.gap_length_ms(state, command.prefix)
-    state.set_policy(None, command.prefix)
-    gaps.apply_policy_change(state, command.prefix, old_gap_ms)
+    _replace_policy(state, command.prefix, None)
     return Done()
+
+
+def _replace_policy(state: WorkingState, prefix: str, policy: Policy | None) -> None:
+    old_gap_ms, old_capacity = gaps.gap_length_ms(state, prefix), state.capacity(prefix)
+    state.set_policy(policy, prefix)
+    gaps.apply_policy_change(state, prefix, old_gap_ms)
+    if state.cluster_version >= POLICY_LIMITS_LEVEL and state.capacity(prefix) != old_capacity:
+        _end_deadlocked_waits(state, prefix)
+
+
+def _end_deadlocked_waits(state: WorkingState, prefix: str) -> None:
+    """End the waits that a lower capacity has deadlocked, as far as the entry's steps allow.
+
+    Their callers try again, and are then refused like any request that would close a cycle.
+    """
+    with suppress(SearchTooLargeError):
+        for lock in state.waiters.queued_locks(prefix):
+            while waiter := state.wait_for_graph.find_wait_deadlocked_by_capacity(lock):
+                state.end_wait(waiter, WaitEndReason.REFUSED)
 
 
 def record_members(state: WorkingState, command: RecordMembers) -> UnreplayedOutcome:

@@ -6,6 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from gorilla.domain.commands import (
+    EXCLUSIVE,
     DeleteCheckpoint,
     ExplainedFailure,
     ForgetRuns,
@@ -49,7 +50,7 @@ from gorilla.domain.state.results import (
     Schedule,
     WorkResultStore,
 )
-from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import UsageKind, WorkingState
 from gorilla.domain.versions import JOBS_LEVEL, START_TERMS_LEVEL
 

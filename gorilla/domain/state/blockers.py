@@ -6,12 +6,12 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from gorilla.domain.commands import SHARED
+from gorilla.domain.commands import EXCLUSIVE, SHARED
 from gorilla.domain.events import WaitLink, make_link
 from gorilla.domain.holders import HOLDER_PART_SEPARATOR, owner_of
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.deadlocks import WaitGraph
-from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter, is_blocked
+from gorilla.domain.state.waiters import Party, Waiter
 
 CHAIN_LINKS_MAX: Final = 10
 """Maximum number of links in a chain of blockers."""
@@ -60,7 +60,8 @@ class BlockerFinder:
         """The locks that are reserved for waiters in the last examined queue whose turn has
         come."""
         self._ahead: list[Waiter] = []
-        self._has_exclusive = False
+        self._slots_in_line: set[int] = set()
+        """The distinct slots of the wait and of the waiters ahead of it."""
         self._owners: dict[bool, dict[str, Blocker]] = {}
         """The first blocker of each owner in the last examined queue: among all waiters (key True),
         and among exclusive waiters (key False)."""
@@ -74,13 +75,13 @@ class BlockerFinder:
         later waiters.
         """
         self._cache_waiters_ahead(lock)
-        slots, holders, most = self._waiter.slots, self._graph.holders(lock), self._graph.most(lock)
+        holders, capacity = self._graph.holders(lock), self._graph.capacity(lock)
         before = len(holders) + len(self._ahead)
-        # An exclusive holder is the lock's only holder.
-        alone = self._has_exclusive or (bool(holders) and holders[0].slots == EXCLUSIVE)
-        if not is_blocked(slots, before, most, has_exclusive_ahead=alone):
+        if before < capacity.allowed_by_holders(holders) and all(
+            before < capacity.allowed_by(slots) for slots in self._slots_in_line
+        ):
             return {}
-        includes_shared = slots != SHARED or before >= most
+        includes_shared = self._waiter.slots != SHARED or before >= capacity.holders_max
         if includes_shared not in self._owners:
             self._owners[includes_shared] = self._first_blocker_per_owner(
                 self._ahead, includes_shared=includes_shared
@@ -112,7 +113,7 @@ class BlockerFinder:
         # A waiter whose turn has come at this lock blocks nobody in its other queues.
         self._front = None if lock in self._turns else front
         self._ahead = [other for other in earlier if not other.turn_at or other.turn_at == lock]
-        self._has_exclusive = EXCLUSIVE in {other.slots for other in self._ahead}
+        self._slots_in_line = {self._waiter.slots} | {other.slots for other in self._ahead}
         self._owners = {}
 
     def _first_blocker_per_owner(

@@ -19,16 +19,14 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.domain.commands import SHARED
+from gorilla.domain.commands import EXCLUSIVE, SHARED
 from gorilla.domain.events import WaitLink, make_link
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter, WaitQueues, is_blocked
+from gorilla.domain.state.capacity import Capacity
+from gorilla.domain.state.waiters import Party, Waiter, WaitQueues
 
 HoldersLookup = Callable[[str], tuple[Lease, ...]]
 """Returns the leases of a lock."""
-
-HoldersMaxLookup = Callable[[str], int]
-"""Returns the maximum number of holders of a lock, regardless of the slots that they request."""
 
 _HOLDER_TICKET: Final = 0
 """The pseudo-ticket of a holder, which sorts before the ticket of any waiter."""
@@ -63,7 +61,7 @@ class WaitGraph(msgspec.Struct, frozen=True):
 
     waiters: WaitQueues
     holders: HoldersLookup
-    most: HoldersMaxLookup
+    capacity: Callable[[str], Capacity]
 
     def parties_delaying_release(self, lock: str) -> Iterator[Party]:
         """Yield the holders of ``lock``, and the parties whose waits are nested in those holds."""
@@ -84,6 +82,18 @@ class WaitGraph(msgspec.Struct, frozen=True):
 
         """
         return _DeadlockSearch(self, steps).find_deadlock_cycle(party)
+
+    def find_wait_deadlocked_by_capacity(self, lock: str, steps: StepBudget) -> Waiter | None:
+        """Return the newest shared or counted wait for ``lock`` that is part of a cycle, or None.
+
+        A new wait is refused if it would close a cycle, but a policy that lowers the capacity of a
+        lock can close one among existing waits.
+
+        Raises:
+            SearchTooLargeError: The step budget is exhausted.
+
+        """
+        return _DeadlockSearch(self, steps).find_wait_deadlocked_by_capacity(lock)
 
 
 _DeadlockedNode = Party | int
@@ -109,7 +119,21 @@ class _DeadlockSearch:
 
     def find_deadlock_cycle(self, start: Party) -> tuple[WaitLink, ...] | None:
         stuck = self._find_stuck_parties(self._collect_reachable(start))
-        return self._shortest_cycle(start, stuck) if start in stuck else None
+        return self._shortest_cycle(self._waits[start][-1], stuck) if start in stuck else None
+
+    def find_wait_deadlocked_by_capacity(self, lock: str) -> Waiter | None:
+        queue = self._graph.waiters.queue(lock)
+        self._step(len(queue))
+        candidates = [waiter for waiter in queue.values() if waiter.slots != EXCLUSIVE]
+        if not candidates:
+            return None
+        # All waiters of a lock are reachable from any of them.
+        stuck = self._find_stuck_parties(self._collect_reachable(candidates[-1].party))
+        for waiter in reversed(candidates):
+            self._looked.clear()
+            if self._missing[waiter.ticket] and self._shortest_cycle(waiter, stuck) is not None:
+                return waiter
+        return None
 
     def _collect_reachable(self, start: Party) -> dict[str, None]:
         """Collect all parties that ``start`` waits for, directly or not; return their locks."""
@@ -198,41 +222,40 @@ class _DeadlockSearch:
         If a party is removed from ``stuck`` after it was yielded, it no longer blocks those behind
         it.
         """
-        most = self._graph.most(lock)
-        before, alone = 0, False
+        capacity = self._graph.capacity(lock)
+        before, most = 0, capacity.holders_max
         for lease in self._graph.holders(lock):
             self._step()
             if self._find_release_blockers(lease, stuck):
-                before += 1
-                alone = alone or lease.slots == EXCLUSIVE
+                before, most = before + 1, min(most, capacity.allowed_by(lease.slots))
         for waiter in self._graph.waiters.queue(lock).values():
             self._step()
             if not self._remains_blocking(waiter, stuck):
                 continue
-            if not is_blocked(waiter.slots, before, most, has_exclusive_ahead=alone):
+            most_with_waiter = min(most, capacity.allowed_by(waiter.slots))
+            if before < most_with_waiter:
                 yield waiter
             if self._remains_blocking(waiter, stuck):
-                before += 1
-                alone = alone or waiter.slots == EXCLUSIVE
+                before, most = before + 1, most_with_waiter
 
     def _shortest_cycle(
-        self, start: Party, stuck: Mapping[Party, None]
+        self, wait: Waiter, stuck: Mapping[Party, None]
     ) -> tuple[WaitLink, ...] | None:
-        """Return the shortest cycle from the last wait of ``start`` through the stuck parties.
+        """Return the shortest cycle from ``wait`` through the stuck parties.
 
-        Return None if there is no such cycle: then ``start`` waits for parties that were already
+        Return None if there is no such cycle: then its party waits for others that were already
         stuck, or was already stuck itself. Waits alone can't cause that, but a policy that lowers
-        the holder limit below the current number of holders can.
+        the capacity of a lock can.
         """
-        last = self._waits[start][-1]
+        start = wait.party
         predecessors: dict[_DeadlockedNode, tuple[_DeadlockedNode, WaitLink]] = {}
-        unseen: deque[tuple[_DeadlockedNode, list[Waiter]]] = deque([(start, [last])])
+        unseen: deque[tuple[_DeadlockedNode, list[Waiter]]] = deque([(start, [wait])])
         while unseen:
             node, waits = unseen.popleft()
             for blocker, link in self._stuck_blockers(waits, stuck):
                 if blocker in predecessors:
                     continue
-                if blocker in {start, last.ticket}:
+                if blocker in {start, wait.ticket}:
                     predecessors[start] = (node, link)
                     return self._trace_cycle(start, predecessors)
                 predecessors[blocker] = (node, link)
@@ -269,13 +292,11 @@ class _DeadlockSearch:
         """
         for waiter in waits:
             for lock in waiter.locks if self._remains_blocking(waiter, stuck) else ():
-                line, most = self._stuck_holders_and_waiters(lock, stuck), self._graph.most(lock)
+                line = self._stuck_holders_and_waiters(lock, stuck)
                 before = bisect_left(line, waiter.ticket, key=lambda place: place.ticket)
-                if not is_blocked(
-                    waiter.slots, before, most, has_exclusive_ahead=line[before].alone
-                ):
+                if before < line[before].most:
                     continue
-                by_all = waiter.slots != SHARED or before >= most
+                by_all = waiter.slots != SHARED or before >= self._graph.capacity(lock).holders_max
                 key = (lock, by_all)
                 for at in range(self._looked.get(key, 0), before):
                     self._step()
@@ -303,11 +324,12 @@ class _DeadlockSearch:
             places += [
                 (x.ticket, x, [x.party]) for x in queue.values() if self._remains_blocking(x, stuck)
             ]
-            alone = False
+            capacity = self._graph.capacity(lock)
+            most = capacity.holders_max
             for ticket, one, kept_by in places:
                 if kept_by:
-                    line.append(_StuckHolderOrWaiter(ticket, one.holder, kept_by, one.slots, alone))
-                    alone = alone or one.slots == EXCLUSIVE
+                    most = min(most, capacity.allowed_by(one.slots))
+                    line.append(_StuckHolderOrWaiter(ticket, one.holder, kept_by, one.slots, most))
         return line
 
 
@@ -319,5 +341,5 @@ class _StuckHolderOrWaiter(msgspec.Struct, frozen=True, gc=False):
     holder: str
     kept_by: list[_DeadlockedNode]
     slots: int
-    alone: bool
-    """Whether a party ahead of this one holds or requests the lock exclusively."""
+    most: int
+    """The number of holders that this party and those ahead of it allow."""

@@ -53,7 +53,9 @@ class PolicyIndex:
 
     def _recompute_lengths_and_flags(self) -> None:
         self._lengths = sorted({len(prefix) for prefix in self.by_prefix}, reverse=True)
-        self.limits_holders = any(policy.holders_max for policy in self.by_prefix.values())
+        self.limits_holders = any(
+            policy.holders_max or policy.limit for policy in self.by_prefix.values()
+        )
         self.forbid_reuse = not all(policy.reuse for policy in self.by_prefix.values())
 
 

@@ -9,7 +9,8 @@ A snapshot is a sequence of frames, each a 4-byte big-endian length and a msgpac
    keys (oldest first), policies (by prefix), pauses between grants (by lock), the latest events,
    access tokens (by name), pending changes of gaps (oldest first), their gaps (by change and lock),
    policies with rules of level 3 (by prefix), lock delays (by lock),
-   checkpoints (by lock), runs for labels (by lock), the work of present holds;
+   checkpoints (by lock), runs for labels (by lock), the work of present holds,
+   policies with a limit (by prefix);
 3. the trailer: a hash over everything before it.
 
 The reader accepts the bytes in chunks of any size.
@@ -21,7 +22,8 @@ releases without tokens reject immediately, naming the remedy. Likewise, every s
 version 3 is written in format version 3, the first with the sections and fields of level 3. Format
 version 4, for cluster version 4, adds fields to waiters, checkpoints, runs and work. Format version
 5 adds a slot and a number to idempotency keys, and fields to waiters, runs and schedules, and the
-pauses of jobs. Format version 6 adds machines, users, descriptions and ended schedules.
+pauses of jobs. Format version 6 adds machines, users, descriptions and ended schedules. Format
+version 7 adds the section of policies with a limit.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -35,7 +37,7 @@ from msgspec.structs import astuple, force_setattr
 
 from gorilla.domain.access import AccessToken
 from gorilla.domain.codec import FormatError, UnknownVersionError
-from gorilla.domain.commands import Policy, PolicyV3
+from gorilla.domain.commands import Policy, PolicyV3, PolicyV7
 from gorilla.domain.events import Event, GapLifted, ReleaseAsked
 from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
@@ -54,10 +56,11 @@ from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import ReplicatedStruct
 from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL
 
-SNAPSHOT_VERSION: Final = 6
+SNAPSHOT_VERSION: Final = 7
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _FORMAT_V3_FEATURE_LEVEL: Final = 3
+_FIRST_FORMAT_WITH_ALL_FIELDS: Final = 6
 _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int, int, int, int]]] = {
     Waiter: (17, 17, 20, 22, 25),
     Checkpoint: (5, 5, 5, 6, 6),
@@ -141,6 +144,7 @@ _sessions_decoder: Final = msgspec.msgpack.Decoder(list[Session])
 _keys_decoder: Final = msgspec.msgpack.Decoder(list[KeyRecord])
 _policies_decoder: Final = msgspec.msgpack.Decoder(list[Policy])
 _policies_v3_decoder: Final = msgspec.msgpack.Decoder(list[PolicyV3])
+_policies_v7_decoder: Final = msgspec.msgpack.Decoder(list[PolicyV7])
 _delays_decoder: Final = msgspec.msgpack.Decoder(list[LockDelay])
 _gaps_decoder: Final = msgspec.msgpack.Decoder(list[_GapItem])
 _events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
@@ -210,7 +214,6 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         return running.hexdigest()
 
     def _encode_header(self) -> bytes:
-        policies_v3 = sum(isinstance(policy, PolicyV3) for policy in self.policies)
         counts: tuple[int, ...] = (
             len(self.records),
             len(self.fencing_tokens),
@@ -219,20 +222,29 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             len(self.waiters),
             len(self.sessions),
             len(self.keys),
-            len(self.policies) - policies_v3,
+            len(self._policies_of_type(Policy)),
             len(self.cooling),
             len(self.events),
         )
-        results = (len(self.checkpoints), len(self.runs), len(self.work))
-        added: dict[int, tuple[int, ...]] = {
-            1: (),
+        added_by_version: dict[int, tuple[int, ...]] = {
             2: (len(self.access),),
-            3: (len(self.access), len(self.gap_changes), policies_v3, len(self.delays), *results),
+            3: (
+                len(self.gap_changes),
+                len(self._policies_of_type(PolicyV3)),
+                len(self.delays),
+                len(self.checkpoints),
+                len(self.runs),
+                len(self.work),
+            ),
+            7: (len(self._policies_of_type(PolicyV7)),),
         }
-        version = self.format_version
-        return _encoder.encode(
-            (_MAGIC, version, self.marks, counts + added[min(version, _FORMAT_V3_FEATURE_LEVEL)])
-        )
+        for version, added in added_by_version.items():
+            if version <= self.format_version:
+                counts += added
+        return _encoder.encode((_MAGIC, self.format_version, self.marks, counts))
+
+    def _policies_of_type(self, kind: type[Policy]) -> list[Policy]:
+        return [policy for policy in self.policies if type(policy) is kind]
 
     def _encode_sections(self) -> Iterator[Iterator[bytes | None]]:
         yield _encode_items(self.records)
@@ -247,22 +259,23 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         yield _encode_items(self.sessions)
         has_slots = self.marks.cluster_version >= NUMBERED_REQUESTS_LEVEL
         yield _encode_items(self.keys if has_slots else (astuple(one)[:-2] for one in self.keys))
-        yield _encode_items(policy for policy in self.policies if not isinstance(policy, PolicyV3))
+        yield _encode_items(self._policies_of_type(Policy))
         yield _encode_sorted_items(self.cooling)
         yield _encode_items(map(_to_stored_event, self.events))
         yield _encode_items(self.access if is_v3 else (astuple(one)[:-1] for one in self.access))
         yield _encode_items((change, len(gaps)) for change, gaps in self.gap_changes)
         yield from (_encode_sorted_items(gaps) for _, gaps in self.gap_changes)
-        yield _encode_items(policy for policy in self.policies if isinstance(policy, PolicyV3))
+        yield _encode_items(self._policies_of_type(PolicyV3))
         yield _encode_sorted_items(self.delays)
         yield self._encode_versioned_items(self.checkpoints)
         yield self._encode_versioned_items(self.runs)
         yield self._encode_versioned_items(self.work)
+        yield _encode_items(self._policies_of_type(PolicyV7))
 
     def _encode_versioned_items(self, items: Iterable[ReplicatedStruct]) -> Iterator[bytes | None]:
         """Like :func:`_encode_items`, but without the fields of later format versions."""
         version = self.format_version
-        if version == SNAPSHOT_VERSION:
+        if version >= _FIRST_FORMAT_WITH_ALL_FIELDS:
             return _encode_items(items)
         return _encode_items(_fields_for_older_format(item, version) for item in items)
 
@@ -368,6 +381,7 @@ class _SnapshotDecoder:
         checkpoints = self._read_section(_checkpoints_decoder, next(counts))
         runs = self._read_section(_runs_decoder, next(counts))
         work = self._read_section(_runs_in_progress_decoder, next(counts))
+        policies_v7 = self._read_section(_policies_v7_decoder, next(counts))
         self._verify_trailer()
         by_lock: tuple[Iterable[LockRecord | Checkpoint | RunHistory], ...] = (
             records,
@@ -386,7 +400,9 @@ class _SnapshotDecoder:
             waiters=waiters,
             sessions=sessions,
             keys=keys,
-            policies=sorted([*policies, *policies_v3], key=lambda policy: policy.prefix),
+            policies=sorted(
+                [*policies, *policies_v3, *policies_v7], key=lambda policy: policy.prefix
+            ),
             cooling=cooling,
             events=[_from_stored_event(event) for event in events],
             access=access,

@@ -19,10 +19,11 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
+from gorilla.domain.commands import EXCLUSIVE
 from gorilla.domain.events import WaitLink, make_link
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.deadlocks import SearchTooLargeError, StepBudget, WaitGraph
-from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter
+from gorilla.domain.state.waiters import Party, Waiter
 
 QUICK_CHECK_WAITS_MAX: Final = 16
 """Maximum number of an owner's waits that the quick check examines, newest first."""
@@ -197,6 +198,10 @@ class WaitForGraph:
             return self._graph.find_deadlock_cycle(party, steps)
         finally:
             self._steps.left -= granted - max(0, steps.left)
+
+    def find_wait_deadlocked_by_capacity(self, lock: str) -> Waiter | None:
+        """Run :meth:`WaitGraph.find_wait_deadlocked_by_capacity` within the entry's budget."""
+        return self._graph.find_wait_deadlocked_by_capacity(lock, self._steps)
 
     def add_waiter(self, waiter: Waiter, edges_ahead: Sequence[Edge]) -> None:
         """Add the edges of ``waiter``, now queued behind the parties in ``edges_ahead``."""

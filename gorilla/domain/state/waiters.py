@@ -15,8 +15,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, TypeVar
 
-from gorilla.domain.commands import SHARED
 from gorilla.domain.outcomes import Lease
+from gorilla.domain.state.capacity import Capacity
 from gorilla.domain.structs import ReplicatedStruct
 
 
@@ -58,9 +58,6 @@ class QueuePositionIndex:
 
 K = TypeVar("K")
 V = TypeVar("V")
-
-EXCLUSIVE: Final = 1
-"""The ``slots`` value of an exclusive lock."""
 
 UNINDEXED_QUEUE_LENGTH_MAX: Final = 64
 """Longest queue that is scanned to find a position; longer queues get an index."""
@@ -336,39 +333,17 @@ def _remove_from_index(index: dict[K, dict[int, V]], key: K, ticket: int) -> Non
         del index[key]
 
 
-def is_blocked(
-    slots: int, ahead_count: int, holders_max: int, *, has_exclusive_ahead: bool
-) -> bool:
-    """Return whether the holders and earlier waiters of a lock block a request.
-
-    Args:
-        slots: The slots of the request.
-        ahead_count: Number of holders and earlier waiters.
-        holders_max: The maximum number of holders of the lock, regardless of their slots.
-        has_exclusive_ahead: Whether any of them holds or requests the lock exclusively.
-
-    """
-    if slots == SHARED:
-        return has_exclusive_ahead or ahead_count >= holders_max
-    return ahead_count >= min(slots, holders_max)
-
-
 def unblocked_waiters(
-    lock: str, holders: tuple[Lease, ...], queue: Mapping[int, Waiter], holders_max: int
+    lock: str, holders: tuple[Lease, ...], queue: Mapping[int, Waiter], capacity: Capacity
 ) -> Iterator[Waiter]:
     """Yield the waiters of a lock that no holder and no earlier waiter blocks."""
-    before = len(holders)
-    alone = bool(holders) and holders[0].slots == EXCLUSIVE
+    before, most = len(holders), capacity.allowed_by_holders(holders)
     for waiter in queue.values():
+        if before >= most:
+            return
         if waiter.turn_at and not waiter.competes_for(lock):  # the first test saves a call
             continue
-        if not is_blocked(waiter.slots, before, holders_max, has_exclusive_ahead=alone):
+        most = min(most, capacity.allowed_by(waiter.slots))
+        if before < most:
             yield waiter
         before += 1
-        alone = alone or waiter.slots == EXCLUSIVE
-        # Nobody further back can be next: this waiter wants the lock exclusively, or every slot is
-        # taken.
-        if alone or before >= (
-            min(waiter.slots, holders_max) if waiter.slots != SHARED else holders_max
-        ):
-            return

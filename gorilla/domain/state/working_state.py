@@ -39,6 +39,7 @@ from gorilla.domain.outcomes import (
     WaitRefused,
 )
 from gorilla.domain.state import timers
+from gorilla.domain.state.capacity import Capacity
 from gorilla.domain.state.deadlocks import WaitGraph
 from gorilla.domain.state.idempotency_keys import IdempotencyKeyStore
 from gorilla.domain.state.leases import ExpiryIndex, LockRecord, LockRecords
@@ -48,7 +49,7 @@ from gorilla.domain.state.sessions import SessionStore
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import ActiveGaps, LockDelays, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
-from gorilla.domain.state.waiters import Party, Waiter, WaitQueues, is_blocked, unblocked_waiters
+from gorilla.domain.state.waiters import Party, Waiter, WaitQueues, unblocked_waiters
 from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOB_ORIGINS_LEVEL, JOBS_LEVEL
 
 _GET_CLAIM_DEADLINE: Final = attrgetter("claim_by_ms")
@@ -104,6 +105,7 @@ class WorkingState:
         """Build the state from ``frozen``, which must not be used again."""
         marks = frozen.marks
         self.bounds = bounds
+        self._default_capacity = Capacity(bounds.slots)
         self.cluster_version = marks.cluster_version
         self.term = marks.term
         self.now_ms = marks.now_ms
@@ -177,11 +179,12 @@ class WorkingState:
         """Return the time for which the holder may rely on ``lease``."""
         return remaining_ms(self.now_ms, self.lease_end_ms(lease))
 
-    def holders_max(self, lock: str) -> int:
-        """Return the maximum number of holders of ``lock``, regardless of their slots."""
-        if not self.policies.by_prefix:
-            return self.bounds.slots
-        return self.policies.for_lock(lock).holders_max or self.bounds.slots
+    def capacity(self, lock: str) -> Capacity:
+        """Return what the policy of ``lock`` and the table's bounds allow of its holders."""
+        if not self.policies.limits_holders:
+            return self._default_capacity
+        policy = self.policies.for_lock(lock)
+        return Capacity(policy.holders_max or self.bounds.slots, policy.limit)
 
     def is_cooling_down(self, lock: str) -> bool:
         """Return whether a gap between grants or a lock delay prevents a grant of ``lock``."""
@@ -335,7 +338,7 @@ class WorkingState:
     @property
     def wait_graph(self) -> WaitGraph:
         """The graph of holders and waiters."""
-        return WaitGraph(self.waiters, self.records.holders, self.holders_max)
+        return WaitGraph(self.waiters, self.records.holders, self.capacity)
 
     @property
     def wait_for_graph(self) -> WaitForGraph:
@@ -456,7 +459,7 @@ class WorkingState:
             return  # avoids one scan per claim when many claims touch the same locks
         ready = [
             waiter
-            for waiter in unblocked_waiters(lock, holders, queue, self.holders_max(lock))
+            for waiter in unblocked_waiters(lock, holders, queue, self.capacity(lock))
             if not waiter.claim_by_ms
             and (not waiter.is_group or self._cached_group_grantable_check()(waiter.ticket))
         ]
@@ -474,7 +477,7 @@ class WorkingState:
             @cache
             def next_at(lock: str) -> set[int]:
                 holders, queue = self.records.holders(lock), self.waiters.queue(lock)
-                line = unblocked_waiters(lock, holders, queue, self.holders_max(lock))
+                line = unblocked_waiters(lock, holders, queue, self.capacity(lock))
                 return set() if self.is_cooling_down(lock) else {waiter.ticket for waiter in line}
 
             self._is_group_grantable = cache(
@@ -497,14 +500,12 @@ class WorkingState:
         if self.is_cooling_down(lock):
             return False
         holders, queue = self.records.holders(lock), self.waiters.queue(lock)
-        most = self.holders_max(lock)
+        capacity = self.capacity(lock)
         # Without this shortcut, each full lock of a pool needs a scan of all waiters whose turn has
         # come.
-        if waiter.locks[1:] and is_blocked(
-            waiter.slots, len(holders), most, has_exclusive_ahead=False
-        ):
+        if waiter.locks[1:] and len(holders) >= capacity.allowed_by(waiter.slots):
             return False
-        for first in unblocked_waiters(lock, holders, queue, most):
+        for first in unblocked_waiters(lock, holders, queue, capacity):
             if first.ticket == waiter.ticket:
                 return True
         return False

@@ -15,6 +15,7 @@ from typing import Final, Generic, TypeGuard, TypeVar
 
 import msgspec
 
+from gorilla.domain.commands import EXCLUSIVE
 from gorilla.domain.events import (
     Acquired,
     Event,
@@ -29,7 +30,7 @@ from gorilla.domain.events import (
 from gorilla.domain.holders import HOLDER_PART_SEPARATOR, owner_of
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.leases import PARTITION_COUNT
-from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.table import TableReader
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.background import wait_for_event

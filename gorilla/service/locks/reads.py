@@ -8,7 +8,14 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.events import Acquired, Event, Expired, ForceReleasedEvent, ReleasedEvent
-from gorilla.domain.explanations import Explanation, explain, hide_forbidden_locks
+from gorilla.domain.commands import EXCLUSIVE
+from gorilla.domain.explanations import (
+    Explanation,
+    LimitInForce,
+    explain,
+    find_limit_in_force,
+    hide_forbidden_locks,
+)
 from gorilla.domain.holders import make_holder, owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import FinishedRun, Lease, NotFound
@@ -50,6 +57,8 @@ class LeaseView(msgspec.Struct, frozen=True):
     """The number of holders of the lock, including this lease's. It is set only in listings."""
     waiting: int = 0
     """The number of waiters for the lock. It is set only in listings."""
+    limit_in_force: LimitInForce | None = None
+    """The limit of a counted lock. It is set only in listings."""
 
 
 class WaiterView(msgspec.Struct, frozen=True):
@@ -67,6 +76,7 @@ class LockView(msgspec.Struct, frozen=True, kw_only=True):
     slots: int = 1
     """Maximum number of concurrent holders, as the current holders or waiters requested; see
     ``Acquire.slots``."""
+    limit_in_force: LimitInForce | None = None
     holders: tuple[LeaseView, ...] = ()
     waiters: tuple[WaiterView, ...] = ()
     """The waiters in queue order; at most :data:`PAGE_SIZE_MAX`."""
@@ -150,6 +160,7 @@ class LockReader:
             lock=lock,
             held=bool(holders),
             slots=1 if first is None else first.slots,
+            limit_in_force=find_limit_in_force(table, lock),
             holders=tuple(self._lease_view(lease, now_ms) for lease in holders),
             waiters=tuple(waiters[:PAGE_SIZE_MAX]),
             more_waiters=max(0, len(waiters) - PAGE_SIZE_MAX),
@@ -277,7 +288,10 @@ class LockReader:
         """Return a lease's view for a list, with holder and waiter counts, at time ``now_ms``."""
         table, view = self.replica.table, self._lease_view(lease, now_ms)
         holders, queue = table.holders(lease.lock), table.waiters.queue(lease.lock)
-        return msgspec.structs.replace(view, holders=len(holders), waiting=len(queue))
+        limit = find_limit_in_force(table, lease.lock) if lease.slots > EXCLUSIVE else None
+        return msgspec.structs.replace(
+            view, holders=len(holders), waiting=len(queue), limit_in_force=limit
+        )
 
     def _lease_view(self, lease: Lease, now_ms: int) -> LeaseView:
         # A lease is valid as long as it is in the state. The next leader's clock resumes from the

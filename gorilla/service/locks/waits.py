@@ -26,6 +26,7 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.commands import (
+    EXCLUSIVE,
     AcquireCommand,
     AcquireV3,
     AcquireV4,
@@ -48,7 +49,7 @@ from gorilla.domain.outcomes import (
     WaiterNotification,
     WaitRefused,
 )
-from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.versions import JOBS_LEVEL
 from gorilla.domain.weights import estimate_weight
 from gorilla.service.background import RecurringTimer

@@ -10,6 +10,7 @@ from typing import Final
 
 from gorilla.domain import codec
 from gorilla.domain.commands import (
+    EXCLUSIVE,
     AcquireCommand,
     ClaimTurn,
     IdempotentCommand,
@@ -19,7 +20,6 @@ from gorilla.domain.commands import (
     UnkeyedCommand,
     requested_locks,
 )
-from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.domain.table import LockTable
 from gorilla.service.ports import EARLY_BATCH_DELAY_S_MAX, BatchUrgency
 

@@ -183,6 +183,19 @@ async def test_cluster_view_shows_rules_permissions_sessions_and_backups(tmp_pat
         assert console_errors(page) == []
 
 
+async def test_a_throttled_lock_shows_the_limit_in_force_and_its_policy(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        for owner in ("anna", "bert"):
+            await ask(url, "POST", "locks/pool%2Fa", owner=owner, timeout=600, limit=5)
+        await ask(url, "PUT", "policies?prefix=pool%2F", limit=1)
+        await page.open(f"{url}/#/lock/pool%2Fa")
+        await page.until("sets its limit to 1. The holders keep it", ".verdict")
+        await page.until("2 of 1 taken", "#view")
+        await check_layout(page, tmp_path, "page-lock-throttled")
+        assert console_errors(page) == []
+
+
 async def test_getting_started_examples_run_successfully(tmp_path):
     async with running_page(tmp_path, 1) as (nodes, page):
         url = nodes.url("n1")

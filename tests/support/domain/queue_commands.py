@@ -8,7 +8,7 @@ from msgspec.structs import astuple, replace
 from gorilla.domain import commands as c
 from gorilla.domain.holders import make_holder
 from gorilla.domain.state.idempotency_keys import REQUEST_DIGEST_BYTES
-from gorilla.domain.versions import OWNER_INSTANCES_LEVEL
+from gorilla.domain.versions import OWNER_INSTANCES_LEVEL, POLICY_LIMITS_LEVEL
 from tests.support.domain.builders import entry
 from tests.support.domain.queue_state import State, Wait
 
@@ -226,6 +226,45 @@ class Draw:
     def look(self) -> c.UnkeyedCommand:
         members = tuple(self.chance.sample(ORIGINS, 2))
         return c.RecordMembers(self.state.members_index + self.chance.choice([0, 1]), members)
+
+
+class FleetDraw(Draw):
+    """Entries for counted locks whose users disagree about the limit, which policies change."""
+
+    LOCKS = ("p", "p2", "q")
+
+    def entry(self) -> c.Entry:
+        if self.state.version < POLICY_LIMITS_LEVEL:
+            return replace(entry(0), raises_to=POLICY_LIMITS_LEVEL)
+        now_ms = self.state.now_ms + self.chance.choice([0, 1, 20, 300])
+        return entry(now_ms, *(self.batch(origin) for origin in ORIGINS))
+
+    def plain(self) -> c.UnkeyedCommand:
+        has_turns = any(wait.claim_by_ms for wait in self.state.waits)
+        kinds = [self.acquire] * 6 + [self.acquire_all] * 3 + [self.policy] * 4
+        kinds += [self.hold, self.hold, self.session] + [self.claim] * (6 * has_turns)
+        return self.chance.choice(kinds)()
+
+    def asked(self, first: str) -> dict[str, object]:
+        slots = self.chance.choice([2, 2, 2, 2, 3, 3, 3, 3, 3, 1, c.SHARED])
+        return super().asked("p") | {"slots": slots}
+
+    def acquire(self) -> c.UnkeyedCommand:
+        if self.state.waits and self.chance.random() < 1 / 6:
+            return self.repeat_request(self.chance.choice(self.state.waits))
+        lock = self.chance.choice(self.LOCKS)
+        return c.Acquire(lock, **self.asked(lock))
+
+    def acquire_all(self) -> c.UnkeyedCommand:
+        return c.AcquireAll(tuple(self.chance.sample(self.LOCKS, 2)), **self.asked("p"))
+
+    def policy(self) -> c.UnkeyedCommand:
+        prefix = self.chance.choice(["", "p"])
+        if self.chance.random() < 2 / 5:
+            return c.DropPolicy(prefix)
+        if self.chance.random() < 1 / 8:
+            return c.SetPolicy(c.Policy(prefix, holders_max=self.chance.choice([1, 2])))
+        return c.SetPolicyV7(c.PolicyV7(prefix, limit=self.chance.choice([1, 2, 3, 3])))
 
 
 def _fingerprint(request: c.UnkeyedCommand) -> bytes:

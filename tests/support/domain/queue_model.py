@@ -131,6 +131,8 @@ class Model(Rules):
         for lock in locks:
             others = [*self.on(lock), *(w for w in self.queue(lock) if w.party != asked.party)]
             if others and max(others[0].slots, 1) != max(asked.slots, 1):
+                if self.accepts(asked.slots, others[0].slots, lock):
+                    continue
                 return answer("HoldMismatch", lock, "slots", others[0].slots), ()
         return self.serve(asked, wait_ms)
 
@@ -154,7 +156,7 @@ class Model(Rules):
                 named = hold.lock if asked.is_group else ""
                 return answer("Held", hold.holder, hold.token, named, left=self.left(hold)), ()
         for hold in own:
-            if hold.slots != asked.slots:
+            if hold.slots != asked.slots and not self.accepts(asked.slots, hold.slots, hold.lock):
                 changes = {(0, 1): "upgrade", (1, 0): "downgrade"}
                 why = changes.get((hold.slots, asked.slots), "slots")
                 return answer("HoldMismatch", hold.lock, why, hold.slots), ()

@@ -49,6 +49,9 @@ class Replicas:
         assert sorted(turns, key=str) == sorted(self.model.turns, key=str)
         assert self.restarting.apply(over_the_wire(of)) == applied
         assert self.restarting.digest() == self.table.digest()
+        asked = (command for each in of.batches for _, command in each.commands)
+        unwrapped = (getattr(command, "command", command) for command in asked)
+        self.seen.update(f"asked: {type(command).__name__}" for command in unwrapped)
         self.follow(applied.events)
         self.check_state()
         self.check_rules()
@@ -56,8 +59,6 @@ class Replicas:
         self.seen.update(name for name, _, _ in given)
         self.seen.update(f"left: {turn.left or 'turn'}" for turn in applied.turns)
         self.seen.update(type(event).__name__ for event in applied.events)
-        asked = (command for each in of.batches for _, command in each.commands)
-        self.seen.update(f"asked: {type(command).__name__}" for command in asked)
 
     def follow(self, events: list[Event]) -> None:
         """Track holds from the events alone, checking their numbers and that each occurs once."""
@@ -101,7 +102,8 @@ class Replicas:
         for record in frozen.records:
             slots = [lease.slots for lease in record.holders]
             assert len(slots) == 1 or SHARED in slots or 1 not in slots
-            assert set(slots) == {SHARED} or len(slots) <= slots[0]
+            has_had_limits = self.seen["asked: SetPolicyV7"]
+            assert set(slots) == {SHARED} or len(slots) <= slots[0] or has_had_limits
             assert len({(each.holder, each.session) for each in record.holders}) == len(slots)
             assert len(slots) <= BOUNDS.slots
         for waiter in frozen.waiters:

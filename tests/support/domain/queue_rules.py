@@ -4,6 +4,7 @@ from typing import Any
 
 from gorilla.domain import commands as c
 from gorilla.domain.limits import NEVER_MS
+from gorilla.domain.versions import POLICY_LIMITS_LEVEL
 from tests.support.domain.lock_model import kept_ms, shown_ms
 from tests.support.domain.queue_state import BOUNDS, Answer, Hold, Session, State, answer, owner
 
@@ -41,7 +42,12 @@ class Rules(State):
             return self.lift(command)
         assert isinstance(command, c.SetPolicy | c.DropPolicy)
         before = {lock: self.policy(lock).gap_ms for lock in self.cooling}
+        prefix = command.prefix if isinstance(command, c.DropPolicy) else command.policy.prefix
+        capacity = (self.most(prefix), self.policy(prefix).limit)
         given = self.change_policy(command)
+        is_changed = capacity != (self.most(prefix), self.policy(prefix).limit)
+        if is_changed and self.version >= POLICY_LIMITS_LEVEL:
+            self.end_deadlocked_waits(prefix)
         for lock, gap_ms in before.items() if self.version > 1 else ():
             longer_ms = abs(self.policy(lock).gap_ms) - abs(gap_ms)
             self.cool(lock, self.cooling[lock] + longer_ms)

@@ -162,7 +162,14 @@ class State:
         ``before``."""
         if slots == c.SHARED:
             return 1 not in before and len(before) < self.most(lock)
-        return len(before) < min(slots, self.most(lock))
+        limit = self.policy(lock).limit if slots > 1 else 0
+        requested = [slots, *(each for each in before if each > 1)]
+        return len(before) < min(limit or min(requested), self.most(lock))
+
+    def accepts(self, slots: int, used: int, lock: str) -> bool:
+        """Return whether ``lock``, in use with the slots ``used``, takes a different limit."""
+        is_open = self.policy(lock).limit or slots in self.before(lock)
+        return bool(slots > 1 and used > 1 and is_open)
 
     def before(self, lock: str, ticket: int | None = None) -> list[int]:
         """Return the slots of the holders of a lock, and of its waiters before ``ticket``."""
@@ -254,6 +261,13 @@ class State:
         else:
             self.forget_wait(wait)
         self.turns.append((wait.origin, wait.ticket, wait.secret, why))
+
+    def end_deadlocked_waits(self, prefix: str) -> None:
+        """End the newest shared or counted wait of each lock in a cycle, until there is none."""
+        locks = {lock for wait in self.waits for lock in wait.locks if lock.startswith(prefix)}
+        for lock in sorted(locks):
+            while found := [w for w in self.queue(lock) if w.slots != 1 and self.deadlocks(w)]:
+                self.leave(found[-1], "refused")
 
     def wake(self) -> None:
         for wait in self.waits:

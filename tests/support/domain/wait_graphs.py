@@ -52,6 +52,8 @@ class Plain:
     waits: list[Wait] = field(default_factory=list)
     most: dict[str, int] = field(default_factory=dict)
     """The maximum number of holders of each lock that a policy limits."""
+    limits: dict[str, int] = field(default_factory=dict)
+    """The limit that a policy sets for each lock's counted requests, or 0."""
 
     def may_have(self, wait: Wait, lock: str) -> bool:
         before = [slots for _, held, slots in self.holds if held == lock]
@@ -62,7 +64,9 @@ class Plain:
             return False
         if wait.slots == SHARED:
             return all(slots == SHARED for slots in before)
-        return len(before) < wait.slots
+        if wait.slots == 1:
+            return not before
+        return len(before) < (self.limits.get(lock) or min([wait.slots, *before]))
 
     def stuck(self) -> set[Party]:
         """Return the parties that can never make progress."""
@@ -70,7 +74,7 @@ class Plain:
 
     def after_all_progress(self) -> "Plain":
         """Let every party make progress for as long as possible; return the remaining state."""
-        rest = Plain(list(self.holds), list(self.waits), self.most)
+        rest = Plain(list(self.holds), list(self.waits), self.most, self.limits)
         moved = True
         while moved:
             waiting = {wait.party for wait in rest.waits}

@@ -105,6 +105,8 @@ _QUEUEING = ("queueing", "queueing5")
 _QUEUES = (
     Mutant(queues.overtaking_in_the_queue, _QUEUEING, by=("queue order",)),
     Mutant(queues.sharer_beside_exclusive, _QUEUEING, by=("modes",)),
+    Mutant(queues.holders_limits_ignored, ("limits",), by=("modes", "queue order")),
+    Mutant(deadlocks.policy_leaves_deadlock, ("limits",), by=("deadlocks",)),
     Mutant(queues.claim_not_checked, _QUEUEING, by=("modes", "queue order")),
     Mutant(queues.claim_ahead_is_granted, ("short_holds",)),
     Mutant(queues.waiters_lost_at_snapshot, _QUEUEING),

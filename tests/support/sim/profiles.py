@@ -64,6 +64,8 @@ class Profile:
     """How long the table retains a key or slot."""
     rulers: int = 0
     """Number of operators who set and drop policies until the faults are over."""
+    limits: tuple[int, ...] = ()
+    """The limits that different clients request, while the operators' policies set others."""
     machines: int = 0
     """Number of machines that run a nightly job with checkpoints (see ``nightly``)."""
     mailers: int = 0
@@ -322,6 +324,13 @@ _BASE = (
         | {"transfer": 2, "compact": 1},
         fault_gap_s=0.5,
         restart_s=0.5,
+    ),
+    replace(
+        _QUEUEING,
+        name="limits",  # clients that disagree about a limit, and policies that change it
+        limits=(2, 3),
+        clients=10,
+        is_latest=True,
     ),
     replace(
         _QUEUEING,

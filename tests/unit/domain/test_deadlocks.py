@@ -28,7 +28,7 @@ from gorilla.domain.outcomes import Deadlock, LimitReached, Outcome, Queued
 from gorilla.domain.state.deadlocks import StepBudget
 from gorilla.domain.state.waiters import Waiter, WaitQueues
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
+from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL, POLICY_LIMITS_LEVEL
 from tests.support.domain.builders import Caller, outcomes, raised
 from tests.support.domain.wait_graphs import played, steps
 from tests.support.selection import sized
@@ -293,7 +293,7 @@ def test_an_owner_deadlocked_by_a_policy_may_wait_for_an_unrelated_lock():
 
 
 def test_an_owner_already_deadlocked_by_a_policy_is_refused_another_wait_for_the_same_holder():
-    asking = Caller(raised())
+    asking = Caller(raised(POLICY_LIMITS_LEVEL - 1))
     asking.at(1, *(wants(who, "s", 2) for who in ("ann", "cay")), wants("bob", "x"))
     asking.at(1, wants("bob", "y"), wants("bob", "s", 2), wants("ann", "x"))
     asking.at(1, SetPolicy(Policy("s", holders_max=1)))

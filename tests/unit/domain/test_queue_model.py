@@ -12,7 +12,7 @@ import os
 import random
 from collections import Counter
 
-from tests.support.domain.queue_commands import Draw
+from tests.support.domain.queue_commands import Draw, FleetDraw
 from tests.support.domain.queue_replicas import Replicas
 from tests.support.selection import sized
 
@@ -20,9 +20,9 @@ EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(40, 200)))
 ENTRIES = 50
 
 
-def played(seed: int) -> Counter[str]:
+def played(seed: int, kind: type[Draw] = Draw) -> Counter[str]:
     replicas = Replicas()
-    draw = Draw(seed, replicas.model)
+    draw = kind(seed, replicas.model)
     restarts = random.Random(seed)
     for _ in range(ENTRIES):
         if restarts.random() < 1 / 6:
@@ -61,3 +61,16 @@ def test_the_lock_table_matches_the_reference_model():
 
     thin = {what: seen[what] for what, least in SEEN.items() if seen[what] < least * EXAMPLES / 200}
     assert thin == {}, seen
+
+
+def test_the_lock_table_matches_the_reference_model_while_policies_change_limits():
+    seen: Counter[str] = Counter()
+    for seed in range(EXAMPLES):
+        try:
+            seen.update(played(seed, FleetDraw))
+        except Exception as error:
+            error.add_note(f"seed {seed}")
+            raise
+
+    expected = ["GrantedAll", "Deadlock", "HoldMismatch", "SessionEnded", "left: refused"]
+    assert [what for what in expected if not seen[what]] == [], seen

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
-from gorilla.domain.commands import Policy
+from gorilla.domain.commands import Policy, PolicyV7
 from tests.support.sim.clients.queueing import LIMIT, Call, QueueingClient, QueueResponse
 from tests.support.sim.machine.scheduler import NodeClock
 from tests.support.sim.record.history import RequestKind, RequestSpec, Result
@@ -85,6 +85,9 @@ class PolicyOperator(QueueingClient):
             owners = (*rng.sample(names, len(names) // 2), "own*" if rng.random() < 0.3 else "x*")
         if self._aims.random() < 0.5:
             values["gap_ms"] = -values.get("gap_ms", 0)
+        limits = self._world.profile.limits
+        if limits and rng.random() < 0.8:
+            return PolicyV7(prefix, limit=rng.randint(1, max(limits) + 1))
         return Policy(prefix, **values, owners=owners)
 
     @override

@@ -110,6 +110,9 @@ class QueueingClient:
         self._rng = world.scheduler.random(f"queuer {name}")
         self._places = world.scheduler.random(f"places of {name}")
         self._aims = world.scheduler.random(f"aims of {name}")
+        self._limit = world.scheduler.random(f"limit of {name}").choice(
+            world.profile.limits or (LIMIT,)
+        )
         self._hang_ups = world.scheduler.random(f"hang-ups of {name}")
         self._stopped = False
         self._again: RequestSpec | None = None
@@ -222,7 +225,7 @@ class QueueingClient:
         spec = RequestSpec(
             RequestKind.SEVERAL if len(locks) > 1 else RequestKind.ACQUIRE,
             locks,
-            LIMIT if counted else rng.choice((0, 1)),
+            self._limit if counted else rng.choice((0, 1)),
             0 if session and rng.random() < 0.5 else int(rng.uniform(low_s, high_s) * 1_000),
             int(rng.uniform(*waits_s) * 1_000) if rng.random() < 0.85 else 0,
             session,

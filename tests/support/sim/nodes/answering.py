@@ -10,7 +10,7 @@ from gorilla.domain.commands import (
     ForceReleaseOne,
     LiftGap,
     Policy,
-    SetPolicy,
+    make_set_policy_command,
 )
 from gorilla.domain.outcomes import (
     CoolingDown,
@@ -113,7 +113,9 @@ def _call_service(process: Process, call: Call) -> Awaitable[Any]:
         RequestKind.OPEN: lambda: sessions.open(holder=owner, ttl_ms=ttl_ms, key=key),
         RequestKind.KEEP: lambda: sessions.keep_alive(spec.session, key=key),
         RequestKind.END: lambda: sessions.end(spec.session, key=key),
-        RequestKind.RULE: lambda: submit(SetPolicy(spec.policy or Policy(spec.prefix)), key),
+        RequestKind.RULE: lambda: submit(
+            make_set_policy_command(spec.policy or Policy(spec.prefix)), key
+        ),
         RequestKind.DROP: lambda: submit(DropPolicy(spec.prefix), key),
     }
     return calls[spec.kind]()

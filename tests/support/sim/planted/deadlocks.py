@@ -15,6 +15,11 @@ def deadlocks_not_looked_for() -> AbstractContextManager[None]:
     return replaced(WorkingState, is_waited_for=lambda _self, _party: False)
 
 
+def policy_leaves_deadlock() -> AbstractContextManager[None]:
+    """Leave the waits queued that a lower limit has deadlocked."""
+    return replaced(WaitForGraph, find_wait_deadlocked_by_capacity=lambda _self, _lock: None)
+
+
 def every_circle_refused() -> AbstractContextManager[None]:
     """Report every two-party cycle as a deadlock, even if free slots could resolve it."""
 

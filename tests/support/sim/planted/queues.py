@@ -10,13 +10,14 @@ from gorilla.domain.outcomes import (
     Done,
     Granted,
     GrantedAll,
+    Held,
     Replayed,
     ReservedForWaiter,
     TimedOut,
     WaiterNotification,
 )
 from gorilla.domain.rules import acquire
-from gorilla.domain.state import waiters
+from gorilla.domain.state.capacity import Capacity
 from gorilla.domain.state.idempotency_keys import IdempotencyKeyStore
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.waiters import WaitQueues
@@ -42,12 +43,23 @@ def overtaking_in_the_queue() -> AbstractContextManager[None]:
 def sharer_beside_exclusive() -> AbstractContextManager[None]:
     """Grant a shared hold despite an exclusive holder or an exclusive waiter ahead."""
 
-    def is_blocked(slots: int, before: int, most: int, *, has_exclusive_ahead: bool) -> bool:
-        has_exclusive_ahead = has_exclusive_ahead and slots != SHARED
-        return original(slots, before, most, has_exclusive_ahead=has_exclusive_ahead)
+    def find_obstacle(state: Any, request: Any, lock: str) -> Any:
+        found = original(state, request, lock)
+        is_blocked_by_party = isinstance(found, Held | ReservedForWaiter)
+        return None if request.slots == SHARED and is_blocked_by_party else found
 
-    original = waiters.is_blocked
-    return both(replaced(waiters, is_blocked=is_blocked), replaced(acquire, is_blocked=is_blocked))
+    original = acquire._find_obstacle
+    return replaced(acquire, _find_obstacle=find_obstacle)
+
+
+def holders_limits_ignored() -> AbstractContextManager[None]:
+    """Judge a counted request by its own limit alone, although holders requested a smaller one."""
+
+    def allowed_by_holders(self: Any, holders: Any) -> int:
+        return self.holders_max if holders and holders[0].slots > 1 else original(self, holders)
+
+    original = Capacity.allowed_by_holders
+    return replaced(Capacity, allowed_by_holders=allowed_by_holders)
 
 
 def claim_not_checked() -> AbstractContextManager[None]:

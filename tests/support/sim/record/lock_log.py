@@ -138,15 +138,18 @@ class State:
     def _has_room(self, lock: str, wait: Wait) -> bool:
         before = [one.slots for one in (*self.holders(lock), *self.ahead(lock, wait.ticket))]
         is_cooling = self.cooling.get(lock, 0) > self.now_ms
-        most = self.policy(lock).holders_max or math.inf
-        return is_compatible(wait.slots, before) and len(before) < most and not is_cooling
+        policy = self.policy(lock)
+        is_below_cap = len(before) < (policy.holders_max or math.inf)
+        return is_compatible(wait.slots, before, policy.limit) and is_below_cap and not is_cooling
 
 
-def is_compatible(slots: int, others: Sequence[int]) -> bool:
-    """Return whether a hold with the mode ``slots`` is compatible with the other holds."""
+def is_compatible(slots: int, others: Sequence[int], limit: int = 0) -> bool:
+    """Return whether a hold with the mode ``slots`` fits beside others, under a policy's limit."""
     if slots == SHARED:
         return all(one == SHARED for one in others)
-    return all(one == slots for one in others) and len(others) < slots
+    if slots == 1:
+        return not others
+    return all(one > 1 for one in others) and len(others) < (limit or min([slots, *others]))
 
 
 @dataclass(slots=True, frozen=True)

@@ -25,7 +25,8 @@ def _check_log(history: History) -> Iterator[str]:
         event = scene.event
         if isinstance(event, Acquired):
             holders = scene.state.holders(event.lock)
-            if not is_compatible(event.slots, [one.slots for one in holders]):
+            limit = scene.state.policy(event.lock).limit
+            if not is_compatible(event.slots, [one.slots for one in holders], limit):
                 beside = ", ".join(f"{one.holder} ({one.slots})" for one in holders)
                 yield (
                     f"at {scene.entry.index} {event.holder} gets {event.lock} ({event.slots})"
@@ -59,11 +60,19 @@ def _check_client_holds(history: History) -> Iterator[str]:
             by_lock.setdefault(hold.lock, []).append((until, hold))
         if until > max(at, hold.since):
             yield f"{hold} ended at {at:.4f}"
+    limit = _highest_limit_if_policies_set_any(history)
     for holds in by_lock.values():
-        yield from _find_conflicting_holds(sorted(holds, key=lambda one: one[1].since))
+        yield from _find_conflicting_holds(sorted(holds, key=lambda one: one[1].since), limit)
 
 
-def _find_conflicting_holds(holds: list[tuple[float, Hold]]) -> Iterator[str]:
+def _highest_limit_if_policies_set_any(history: History) -> int:
+    """Return a bound for the clients, whose holds outlast policies; the log is checked exactly."""
+    policies = [ask.spec.policy for ask in history.asks if ask.spec.policy is not None]
+    limits = [policy.limit for policy in policies if policy.limit]
+    return max([*limits, *(hold.slots for hold in history.holds)]) if limits else 0
+
+
+def _find_conflicting_holds(holds: list[tuple[float, Hold]], limit: int) -> Iterator[str]:
     open_holds: list[tuple[float, Hold]] = []
     for until, hold in holds:
         open_holds = [one for one in open_holds if one[0] > hold.since]
@@ -71,7 +80,7 @@ def _find_conflicting_holds(holds: list[tuple[float, Hold]]) -> Iterator[str]:
             if one.fencing == hold.fencing and one.job != hold.job:
                 yield f"two jobs rely on one hold: {one} and {hold}"
         others = {one.fencing: one.slots for _, one in open_holds if one.fencing != hold.fencing}
-        if not is_compatible(hold.slots, list(others.values())):
+        if not is_compatible(hold.slots, list(others.values()), limit):
             beside = "; ".join(f"{one} until {end:.4f}" for end, one in open_holds)
             yield f"{hold} until {until:.4f} is relied on beside {beside}"
         open_holds.append((until, hold))

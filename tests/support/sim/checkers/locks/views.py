@@ -225,8 +225,9 @@ def _check_chain(
 
 def _is_blocked(state: State, wait: Wait, lock: str) -> bool:
     before = [one.slots for one in (*state.holders(lock), *state.ahead(lock, wait.ticket))]
-    most = state.policy(lock).holders_max or math.inf
-    return not is_compatible(wait.slots, before) or len(before) >= most
+    policy = state.policy(lock)
+    most = policy.holders_max or math.inf
+    return not is_compatible(wait.slots, before, policy.limit) or len(before) >= most
 
 
 def _link_exists(state: State, link: WaitLink) -> bool:

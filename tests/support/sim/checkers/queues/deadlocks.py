@@ -2,8 +2,8 @@
 
 The log is compared with a reference model that plays out what could still happen. A new waiter can
 get its locks if every holder that is not waiting releases. A wait that is refused as a deadlock
-could not, and the reported cycle exists. Waiters may already be stuck only where a later policy has
-lowered the limit on holders.
+could not, and the reported cycle exists. A policy change leaves nobody stuck, unless the cluster
+version is too low to end such waits.
 """
 
 from collections.abc import Iterator
@@ -11,9 +11,10 @@ from itertools import product
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import AcquireCommand, requested_locks
+from gorilla.domain.commands import AcquireCommand, DropPolicy, SetPolicy, requested_locks
 from gorilla.domain.holders import owner_of
 from gorilla.domain.outcomes import Deadlock, Queued
+from gorilla.domain.versions import POLICY_LIMITS_LEVEL
 from tests.support.domain.wait_graphs import Plain, Wait, is_real_cycle
 from tests.support.sim.record.history import History
 from tests.support.sim.record.lock_log import Scene, State, scenes, unwrap_command
@@ -27,11 +28,20 @@ def check(history: History) -> Iterator[str]:
     for scene in scenes(history):
         if scene.step is None or scene.event is not None:
             continue
+        if _is_checked_policy_change(scene) and (stuck := _graph(scene.state).stuck()):
+            yield f"at {scene.entry.index} a policy leaves {sorted(stuck)} waiting for ever"
         match scene.step.outcome:
             case Queued(ticket=ticket) if scene.step.events:  # not merely a repeated request
                 yield from _check_missed_deadlock(scene, ticket)
             case Deadlock() as refused:
                 yield from _check_false_deadlock(scene, refused)
+
+
+def _is_checked_policy_change(scene: Scene) -> bool:
+    if scene.step is None or scene.step.command is None:
+        return False
+    is_change = isinstance(unwrap_command(scene.step.command), SetPolicy | DropPolicy)
+    return is_change and scene.entry.cluster_version >= POLICY_LIMITS_LEVEL
 
 
 def _check_missed_deadlock(scene: Scene, ticket: int) -> Iterator[str]:
@@ -91,4 +101,5 @@ def _graph(state: State) -> Plain:
     ]
     touched = {lock for _, lock, _ in holds} | {lock for one in waits for lock in one.locks}
     most = {lock: state.policy(lock).holders_max for lock in touched}
-    return Plain(holds, waits, {lock: number for lock, number in most.items() if number})
+    limits = {lock: state.policy(lock).limit for lock in touched}
+    return Plain(holds, waits, {lock: number for lock, number in most.items() if number}, limits)

@@ -36,7 +36,7 @@ def _overtaking(scene: Scene, event: Acquired) -> Iterator[str]:
     if granted is not None:
         ahead = [one for one in ahead if one.ticket < granted.ticket]
     slots = [one.slots for one in (*scene.state.holders(event.lock), *ahead)]
-    if ahead and not is_compatible(event.slots, slots):
+    if ahead and not is_compatible(event.slots, slots, scene.state.policy(event.lock).limit):
         who = f"ticket {granted.ticket}" if granted is not None else "who did not queue"
         yield (
             f"at {scene.entry.index} {event.holder} ({who}) gets {event.lock} ({event.slots})"
