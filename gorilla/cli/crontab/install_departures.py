@@ -30,7 +30,7 @@ from gorilla.cli.invocation import CliState
 from gorilla.cli.settings import GlobalOptions, resolve_settings
 from gorilla.client import Client
 from gorilla.client.origins import MACHINE_VARIABLE, read_machine_name
-from gorilla.text.shell import shell_join
+from gorilla.text.shell import shell_join, shell_quote
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.job_requests import DepartureBody
 from gorilla.wire.jobs import JobBody, ScheduleBody
@@ -154,8 +154,7 @@ def describe_other_schedules(
         if schedule.replaced_by or _is_departure(starter, job, schedule, scope):
             continue
         if list_own_entries(schedule, starter.machine, starter.surroundings):
-            leave = ("gorilla", "job", "leave", job.resource, "--schedule", schedule.schedule)
-            commands.add(shell_join(*leave))
+            commands.add(_write_leave_command(starter, job, schedule))
         elif scope.covers(job.resource) and to_nfc(job.resource) not in names:
             foreign[job.resource] = job
     if commands:
@@ -174,6 +173,14 @@ def describe_other_schedules(
             "that was this machine under an earlier name: gorilla job dismiss MACHINE JOB --reason "
             "renamed"
         )
+
+
+def _write_leave_command(starter: Starter, job: JobBody, schedule: ScheduleBody) -> str:
+    command = shell_join("gorilla", "job", "leave", job.resource, "--schedule", schedule.schedule)
+    if starter.machine == read_machine_name():
+        return command
+    # Only the crontab gives the machine this name.
+    return f"(export {MACHINE_VARIABLE}={shell_quote(starter.machine)}; {command})"
 
 
 def _list_unstarted_schedules(

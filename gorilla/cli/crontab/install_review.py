@@ -45,18 +45,31 @@ def review_drafts(
     """
     selected = select_lines(drafter.source, accept)
     may_ask = may_ask and sys.stdin is not None and sys.stdin.isatty()
-    may_offer = may_ask
+    with _settle_draft(drafter, check, out, selected, may_ask=may_ask) as (draft, report):
+        if not (may_ask and _offer_descriptions(out, drafter, draft)):
+            yield draft, report
+            return
+    with _settle_draft(drafter, check, out, selected, may_ask=may_ask) as described:
+        yield described
+
+
+@contextmanager
+def _settle_draft(
+    drafter: Drafter,
+    check: Callable[[Crontab], AbstractContextManager[CheckReport]],
+    out: Output,
+    selected: set[int],
+    *,
+    may_ask: bool,
+) -> Iterator[tuple[Draft, CheckReport]]:
+    """``selected`` are the lines whose doubts ``--accept`` decides."""
     while True:  # each round needs a new decision
         draft = drafter.write()
         with check(draft.crontab) as report:
             doubts, problems = _group_doubts(draft, report), _list_problems(draft, report)
-            is_settled = not (doubts or problems)
-            if is_settled and not (may_offer and _offer_descriptions(out, drafter, draft)):
+            if not (doubts or problems):
                 yield draft, report
                 return
-        if is_settled:  # the lines with their descriptions are checked too
-            may_offer = False
-            continue
         acceptable = {at for at, line in doubts.items() if all(x.can_be_accepted for x in line)}
         if accepted := (acceptable & selected) - drafter.accepted:
             drafter.accepted |= accepted

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-import shlex
+import subprocess
 
 import pytest
 
@@ -61,22 +61,28 @@ def test_the_old_name_of_another_machines_job_is_not_offered(machine, second):
     assert "expects of others: cron/job (web-1)." in without_digests(ran.err)
 
 
-@pytest.mark.parametrize("options", [[], ["--prefix", "cron/staging/"], ["--prefix", "cron/s-"]])
+@pytest.mark.parametrize(
+    ("prefix", "options"),
+    [
+        ("cron/prod/", []),
+        ("cron/prod/", ["--prefix", "cron/staging/"]),
+        ("cron/prod-", ["--prefix", "cron/staging-"]),
+    ],
+)
 def test_a_namesakes_schedule_is_kept_and_the_printed_command_ends_it(
-    machine, second, starters, options
+    machine, second, starters, prefix, options
 ):
     second.head = second.head.replace("=web-2", "=web-1")
     for host in (machine, second):
         host.write(NIGHTLY)
-    machine.install("--prefix", "cron/prod/" if "cron/s-" not in options else "cron/prod-")
+    machine.install("--prefix", prefix)
     before = starters()
 
     ran = second.install(*options)
 
     assert before.items() < starters().items()
-    [words] = re.findall("  gorilla (job leave .*)", ran.err)
-    left = gorilla(*shlex.split(words), home=machine.home / ".config", GORILLA_MACHINE="web-1")
-    assert left.code == ExitCode.OK, left.err
+    [command] = re.findall("(?m)^  (.*gorilla job leave .*)", ran.err)
+    subprocess.run(["/bin/sh", "-c", command], env=machine.environment, check=True)
     assert before.keys().isdisjoint(starters())
 
 
@@ -104,7 +110,9 @@ def test_a_schedule_that_no_crontab_has_claimed_is_kept_and_named(machine, serve
         client.jobs.register("cron/monthly", "0 3 1 * *", owner="program")
     machine.write(NIGHTLY)
 
-    assert "  gorilla job leave cron/monthly --schedule '0 3 1 * *'\n" in machine.install().err
+    ran = machine.install(GORILLA_MACHINE="web-1")
+
+    assert "  gorilla job leave cron/monthly --schedule '0 3 1 * *'\n" in ran.err
 
 
 async def test_a_token_for_one_prefix_learns_its_jobs_machines_and_no_others(tmp_path):
