@@ -73,6 +73,7 @@ def job_counts_body(counts: JobCounts) -> JobCountsBody:
         problems=counts.problems,
         paused=counts.paused,
         lost_standby=counts.lost_standby,
+        schedules_differ=counts.schedules_differ,
         shared_by_users=counts.shared_by_users,
         unwatched=counts.unwatched,
     )

@@ -2,14 +2,16 @@
 // The problems and warnings of a job. The node has the words; the page adds an icon, and times in the viewer's zone.
 
 /** @typedef {"hanging" | "silent" | "overrun"} OverrunState */
-/** @typedef {"missed" | "failed" | "unstable" | "future" | "astray" | "standby" | "shared" | "other"} OtherFindingState */
-/** @typedef {OverrunState | OtherFindingState} FindingState */
+/** @typedef {"missed" | "failed" | "unstable" | "future" | "astray" | "other"} OtherFindingState */
+/** @typedef {"standby" | "differing" | "shared"} WarningState */
+/** @typedef {OverrunState | OtherFindingState | WarningState} FindingState */
 
 /** @type {Map<string, FindingState>} */
 const STATES_BY_CAUSE = new Map([
   ["hanging", "hanging"],
   ["silentMachine", "silent"],
   ["unstable", "unstable"],
+  ["schedulesDiffer", "differing"],
 ]);
 
 /** @type {Map<string, FindingState>} */

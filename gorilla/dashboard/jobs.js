@@ -19,6 +19,7 @@ const STATE_NAMES = {
   future: "with a future run",
   other: "in need of attention",
   standby: "with a lost standby",
+  differing: "with schedules that differ",
   shared: "shared by users",
   paused: "paused",
   running: "running",
@@ -256,14 +257,16 @@ function jobSummary({ jobs }, cluster) {
     ...lateCounts(counts, jobs.problems),
     ["future", counts.futureRun ?? 0],
     ["astray", counts.offSchedule ?? 0],
-    ["standby", counts.lostStandby ?? 0],
+    ["standby", (counts.lostStandby ?? 0) - (counts.schedulesDiffer ?? 0)],
+    ["differing", counts.schedulesDiffer ?? 0],
     ["shared", counts.sharedByUsers ?? 0],
     ["paused", counts.paused ?? 0],
     // This count includes some of the paused jobs.
     ["pending", counts.paused ? 0 : counts.pending],
     ["unscheduled", counts.scheduled && counts.unscheduled],
   ];
-  const isWell = counts.scheduled > 0 && counts.onTime === counts.scheduled && !problemCount(counts);
+  const isOnTime = counts.scheduled > 0 && counts.onTime === counts.scheduled;
+  const isWell = isOnTime && !problemCount(counts) && !counts.schedulesDiffer;
   const summary = link(
     jobsAddress({}),
     bold(isWell && stateIcon("ok"), onTimeText(counts)),

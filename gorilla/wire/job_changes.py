@@ -44,7 +44,8 @@ class JobChangesBody(WireBody, frozen=True, kw_only=True):
     """The number of changes of each kind that occurs, regardless of the limit."""
     problems: _Count
     """The number of jobs with a problem or a warning, whether they have changed or not. An
-    unstable job counts, but a failure does not while a standby is taking over."""
+    unstable job counts, but a failure does not while a standby is taking over. Nor does a lost
+    standby that has started another job again, until it skips a further due time of this one."""
     warnings: _Count | UnsetType = UNSET
     """How many of those jobs have only a warning, such as a lost standby."""
     until: Timestamp

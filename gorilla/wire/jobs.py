@@ -61,8 +61,9 @@ _FutureRun = Annotated[
 _LostStandby = Annotated[
     str,
     Meta(
-        description="Present if a machine that usually starts the job has stopped doing so. This "
-        "is a warning, and does not set the field problem.",
+        description="Present if a machine that usually starts the job has stopped doing so, or has "
+        "moved it to another schedule while other machines have not. This is a warning, and does "
+        "not set the field problem.",
         examples=["started by 1 machine; usually 2 (web-2 is missing)"],
     ),
 ]
@@ -79,7 +80,9 @@ class JobFindingBody(WireBody, frozen=True, kw_only=True):
     """For failed: exitCode, leaseExpired, forced, lost (expired or forced), stopped or unstable.
     For missed: notStarted, blocked, scheduleChanged, or stopped if attempts are left. For overrun:
     hanging, silentMachine, unfinished or slow. For repaired, and for recovered after a lost lease,
-    the cause of that failure. Otherwise the kind again. Later releases may add causes."""
+    the cause of that failure. For lostStandby: schedulesDiffer, if only some machines have moved
+    the job to another schedule. For scheduleEnded: moved, if its machines have another schedule
+    instead. Otherwise the kind again. Later releases may add causes."""
     title: str
     """What happened, in words that follow the job's name, such as "hangs"."""
     why: str
@@ -230,6 +233,8 @@ class JobCountsBody(WireBody, frozen=True, kw_only=True):
     """The number of jobs that are paused, in any state."""
     lost_standby: _JobCount | UnsetType = UNSET
     """The number of jobs with the field lostStandby, in any state."""
+    schedules_differ: _JobCount | UnsetType = UNSET
+    """How many of those have a finding with the cause schedulesDiffer."""
     shared_by_users: _JobCount | UnsetType = UNSET
     """The number of jobs with a finding of the kind sharedByUsers, in any state."""
     unwatched: _JobCount | UnsetType = UNSET

@@ -302,7 +302,7 @@ def unstable_job_settles_after_its_failures_are_dropped(patch):
 
 
 def each_job_reports_the_lost_machine(patch):
-    patch.setattr(KnownAbsences, "drop_known", lambda _, findings: list(findings))
+    patch.setattr(KnownAbsences, "revise", lambda _known, _job, changes, _absences: changes)
 
 
 def first_warning_hides_all_others(patch):
@@ -326,7 +326,7 @@ def machine_that_has_left_is_missing(patch):
 
 def end_of_a_warning_is_a_recovery(patch):
     def list_return(comparison):
-        if comparison.earlier_absences and not comparison._after.absences:
+        if comparison.earlier_absences and not comparison.after.absences:
             yield Finding(Kind.RECOVERED, absences=comparison.earlier_absences)
 
     patch.setattr(Comparison, "_list_return", list_return)

@@ -65,6 +65,7 @@ def run_all_checks(evidence: DoctorEvidence) -> Diagnosis:
         check_access,
         check_tokens,
         check_jobs,
+        _check_job_schedules,
         _check_job_precautions,
         check_migrations,
     )
@@ -678,6 +679,16 @@ def _problem_job_finding(job: JobBody) -> Finding:
     return warning_finding(CheckCategory.JOBS, job.resource, " ".join(sentences), remedy)
 
 
+def _check_job_schedules(evidence: DoctorEvidence) -> Iterator[Finding]:
+    if isinstance(evidence.jobs, JobListBody) and (count := evidence.jobs.counts.schedules_differ):
+        text = (
+            f"Only some machines have moved {format_count(count, 'job')} to another time, so both "
+            "the old and the new schedule run."
+        )
+        remedy = "gorilla job list --state lost-standby"
+        yield warning_finding(CheckCategory.JOBS, "schedules", text, remedy)
+
+
 def _check_job_precautions(evidence: DoctorEvidence) -> Iterator[Finding]:
     """Yield notes, not warnings: these may be intended, and must not make ``--strict`` fail."""
     if not isinstance(evidence.jobs, JobListBody):
@@ -686,8 +697,8 @@ def _check_job_precautions(evidence: DoctorEvidence) -> Iterator[Finding]:
     if counts.paused:
         text = f"Starts are skipped for {format_count(counts.paused, 'paused job')}."
         yield note_finding(CheckCategory.JOBS, "pauses", text, "gorilla job list --state paused")
-    if counts.lost_standby:
-        text = f"A usual machine no longer starts {format_count(counts.lost_standby, 'job')}."
+    if lost_standbys := (counts.lost_standby or 0) - (counts.schedules_differ or 0):
+        text = f"A usual machine no longer starts {format_count(lost_standbys, 'job')}."
         remedy = "gorilla job list --state lost-standby"
         yield note_finding(CheckCategory.JOBS, "standbys", text, remedy)
     if counts.shared_by_users:

@@ -32,6 +32,9 @@ _KIND_WORDS: Final = {
 }
 """What follows a job's name if the node has no finding, and what follows a number of jobs."""
 
+_CAUSE_WORDS: Final = {"schedulesDiffer": "with schedules that differ", "moved": "moved"}
+"""What follows a number of jobs if the words of their kind would mislead."""
+
 _KINDS_WITHOUT_DUE_TIME: Final = {"recovered", "lostStandby", "sharedByUsers", "scheduleEnded"}
 _MISS_KINDS: Final = {"missed", "skipped"}
 _NAMED_JOBS_MAX: Final = 8
@@ -88,7 +91,7 @@ def describe_changes(body: JobChangesBody, scope: Scope, outages: Sequence[Outag
         for group in _group_by_machine(items)
     ]
     counts = {kind: count for kind, count in body.counts.items() if count}
-    summary = ", ".join(f"{count:,} {_words(kind)[1]}" for kind, count in counts.items())
+    summary = ", ".join(_summarize_kind(kind, count, items) for kind, count in counts.items())
     is_one_story = len(entries) == len(counts) == 1
     return Message(
         event="changes",
@@ -111,8 +114,9 @@ def describe_silent_end(body: JobChangesBody, scope: Scope, problems_before: int
         title = "nothing to report" if problems_before is None else "a warning is no longer shown"
         note = (
             "This is no recovery: a warning expires after seven days, and also ends when its "
-            "machine, schedule or job is removed.\nDo: Check that the jobs still have the machines "
-            "that you expect, with gorilla job list and gorilla job show NAME."
+            "machine, schedule or job is removed. (A warning about schedules that differ also ends "
+            "when all machines have the same lines.)\nDo: Check that the jobs still have the "
+            "machines that you expect, with gorilla job list and gorilla job show NAME."
         )
     return Message(
         event="changes",
@@ -165,6 +169,14 @@ def make_samples(scope: Scope, note: str, now: datetime) -> list[Message]:
 
 def _words(kind: str) -> tuple[str, str]:
     return _KIND_WORDS.get(kind, (f"has changed ({kind})", kind))
+
+
+def _summarize_kind(kind: str, count: int, items: Sequence[_Item]) -> str:
+    """Return a text like ``2 failed``; the changes that a limit has cut off have no cause."""
+    causes = [item.finding.cause for item in items if item.change.kind == kind]
+    numbers = {words: causes.count(cause) for cause, words in _CAUSE_WORDS.items()}
+    numbers[_words(kind)[1]] = count - sum(numbers.values())
+    return ", ".join(f"{number:,} {words}" for words, number in numbers.items() if number)
 
 
 def _describe_change(body: JobChangeBody, scope: Scope, outages: Sequence[Outage]) -> _Item:
@@ -312,7 +324,8 @@ def _join_jobs(names: Sequence[str]) -> str:
 
 def _make_job_entry(item: _Item) -> Entry:
     job, change = item.job, item.change
-    if len(job.schedules) <= 1 or change.schedule is None:
+    is_about_all_schedules = change.cause in _CAUSE_WORDS
+    if len(job.schedules) <= 1 or change.schedule is None or is_about_all_schedules:
         return _make_entry(change, item.finding.title)
     token = job.last_success and job.last_success.fencing_token
     succeeded = next((run.schedule for run in job.runs if run.fencing_token == token), None)

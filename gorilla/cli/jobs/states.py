@@ -117,8 +117,10 @@ def list_(
     problem if a machine with a wrong clock has recorded a run for a time in the future.
 
     Two conditions are shown, but do not count as problems: a pause, and a lost standby (a machine
-    that usually starts the job no longer does). The summary does not count a paused job as on time.
-    A job whose run hangs is listed as hanging; to select it, use --state missed or --state running.
+    that usually starts the job no longer does). Schedules that differ, because only some machines
+    have moved the job to another time, count as a lost standby. The summary does not count a paused
+    job as on time. A job whose run hangs is listed as hanging; to select it, use --state missed or
+    --state running.
 
     The summary and --check cover all jobs that match --prefix and that you may see, including those
     that --state or --limit leaves out of the list.

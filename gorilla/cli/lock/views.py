@@ -199,16 +199,20 @@ def format_job_state(job: JobBody, schedule: ScheduleBody | None = None) -> Styl
     findings = [x for x in job.findings or () if not schedule or x.schedule == schedule.schedule]
     is_paused, stuck = not schedule and job.paused, _name_stuck_run(findings)
     is_replaced = (is_paused and job.state == "pending") or _is_missed_by_overrun(subject, findings)
+    causes = {finding.cause for finding in findings}
+    is_differing = "schedulesDiffer" in causes
+    has_lost_standby = "lostStandby" in causes if is_differing else job.lost_standby
     flags = {
         subject.state: not is_replaced,
         "paused": is_paused,
         "failed": subject.failing or subject.state == "failed",
         "running": (subject.running or subject.state == "running") and not stuck,
         stuck or "overrun": subject.overrun,
-        "unstable": any(one.cause == "unstable" for one in findings),
+        "unstable": "unstable" in causes,
         "off schedule": subject.off_schedule,
         "future run": subject.future_run,
-        "lost standby": not schedule and job.lost_standby,
+        "lost standby": not schedule and has_lost_standby,
+        "schedules differ": is_differing,
         "shared by users": any(one.kind == "sharedByUsers" for one in findings),
     }
     names = [name for name, is_set in flags.items() if is_set]
@@ -305,10 +309,13 @@ def format_job_counts(counts: JobCountsBody, jobs: Iterable[JobBody] = ()) -> st
     }
     # A paused job is counted under its state too.
     paused = f" ({counts.paused} of these paused)" if counts.paused else ""
+    differing = counts.schedules_differ or 0
+    lost_standbys = (counts.lost_standby or 0) - differing
     parts = [
         on_time if counts.scheduled else "",
         ", ".join(f"{count} {state}" for state, count in others.items() if count) + paused,
-        f"{counts.lost_standby} with a lost standby" if counts.lost_standby else "",
+        f"{lost_standbys} with a lost standby" if lost_standbys else "",
+        f"{differing} with schedules that differ between machines" if differing else "",
         f"{format_count(unscheduled, 'job')} without a schedule" if unscheduled else "",
     ]
     return "; ".join(filter(None, parts)) or "No job is known"

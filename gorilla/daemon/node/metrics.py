@@ -548,8 +548,9 @@ METRICS: Final = (
     MetricDeclaration(
         "gauge",
         "jobs_lost_standby",
-        "Jobs that are no longer started by one of the machines that usually start them. NaN while "
-        "this node has no leader or has not caught up.",
+        "Jobs that are no longer started by one of the machines that usually start them, or that "
+        "only some machines have moved to another schedule. NaN while this node has no leader or "
+        "has not caught up.",
         partial(_count_jobs, is_counted=lambda job: bool(job.lost_standby)),
     ),
     MetricDeclaration(

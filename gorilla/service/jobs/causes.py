@@ -20,7 +20,7 @@ _LONG_RUN_FACTOR: Final = 10
 
 
 class Cause(StrEnum):
-    """The causes of problems; ``gorilla.wire.jobs`` lists them by kind."""
+    """The causes of findings; ``gorilla.wire.jobs`` lists them by kind."""
 
     EXIT_CODE = "exitCode"
     LEASE_EXPIRED = "leaseExpired"
@@ -35,6 +35,8 @@ class Cause(StrEnum):
     SILENT_MACHINE = "silentMachine"
     UNFINISHED = "unfinished"
     SLOW = "slow"
+    SCHEDULES_DIFFER = "schedulesDiffer"
+    MOVED = "moved"
 
 
 def find_failure_cause(run: JobRun) -> Cause:

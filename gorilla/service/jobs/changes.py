@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gorilla.domain.limits import PAUSES_PER_LOCK_MAX
 from gorilla.domain.outcomes import RunEndStatus
-from gorilla.domain.state.results import JobRun
+from gorilla.domain.state.results import JobRun, Schedule
 from gorilla.service.jobs.causes import Cause, find_failure_cause
 from gorilla.service.jobs.extensions import Extensions
 from gorilla.service.jobs.instability import (
@@ -19,6 +19,7 @@ from gorilla.service.jobs.instability import (
     may_be_unstable,
     may_have_dropped_relapse,
 )
+from gorilla.service.jobs.moves import list_moves
 from gorilla.service.jobs.past import START_LAG_MS_MAX, compute_past_status, is_older_than_retained
 from gorilla.service.jobs.problems import Finding, Kind, list_findings, name_broken_topic
 from gorilla.service.jobs.records import (
@@ -69,6 +70,7 @@ class Comparison:
     """A job's findings at both ends of a period.
 
     Attributes:
+        after: The job's status at the period's end.
         earlier_absences: The machines that were missing at the period's start.
 
     """
@@ -85,8 +87,8 @@ class Comparison:
         self._successes_max = successes_max
         since_ms, until_ms = period.since_ms, period.until_ms
         after = compute_past_status(present, until_ms, now_ms)
-        self._after = hide_open_failure(after, until_ms, now_ms)
-        self._new = list_findings(self._after, extensions, until_ms)
+        self.after = hide_open_failure(after, until_ms, now_ms)
+        self._new = list_findings(self.after, extensions, until_ms)
         self._successes = [run for run in after.runs.done if period.includes(run.wall_ms)]
         self._before: JobStatus | None = None
         self._old: list[Finding] = []
@@ -132,7 +134,7 @@ class Comparison:
             return set()
         certain = (x for x in self._old if not _is_miss_in_doubt(x, self._present, since_ms))
         known = {topic for one in certain for topic in one.topics}
-        if before.runs.last and may_have_been_open(before, self._after, self._now_ms):
+        if before.runs.last and may_have_been_open(before, self.after, self._now_ms):
             known.discard(name_broken_topic(parse_expression_of(before.runs.last)))
         for one in before.live_schedules:
             if may_have_dropped_relapse(before.runs, one, since_ms):
@@ -154,7 +156,7 @@ class Comparison:
 
     def _list_improvement(self) -> list[Finding]:
         """Return the recovery, or the remaining problem if a worse one has ended."""
-        gone = {one.expression for one in self._after.runs.ended}
+        gone = {one.expression for one in self.after.runs.ended}
         old = [one for one in self._old if one.is_problem and one.expression not in gone]
         remaining = [one for one in self._new if one.is_problem]
         ended = tuple(x for x in old if not any(_is_same_problem(x, one) for one in remaining))
@@ -174,11 +176,11 @@ class Comparison:
         active = self._before and self._before.active
         if not (active and any(one.kind is Kind.OVERRUN for one in ended)):
             return None
-        lost = (run for run in self._after.runs.undone if run.end is RunEndStatus.LOST)
+        lost = (run for run in self.after.runs.undone if run.end is RunEndStatus.LOST)
         return next((run for run in lost if run.fencing_token == active.fencing_token), None)
 
     def _list_ended_schedules(self) -> Iterator[Finding]:
-        runs = self._after.runs
+        runs = self.after.runs
         for schedule in runs.ended:
             ended_ms = schedule.ended_wall_ms
             # Such a failure is no lasting problem, so this is the only word of it.
@@ -190,15 +192,20 @@ class Comparison:
                 last = compute_past_status(self._present, ended_ms - 1, self._now_ms)
                 for one in (x for x in last.schedules if x.schedule.ended_wall_ms == ended_ms):
                     if one.schedule.expression == schedule.expression:
-                        yield Finding(Kind.SCHEDULE_ENDED, None, one, one.failure)
+                        yield self._describe_end(schedule, one)
+
+    def _describe_end(self, ended: Schedule, last: ScheduleStatus) -> Finding:
+        moves = tuple(list_moves(ended, [x.as_live() for x in self.after.live_schedules]))
+        cause = Cause.MOVED if moves else None
+        return Finding(Kind.SCHEDULE_ENDED, cause, last, last.failure, moves=moves)
 
     def _list_return(self) -> Iterator[Finding]:
         """Yield the machines whose warning a start has ended, and not its age or a departure."""
         if not self.earlier_absences or any(one.is_problem for one in self._new):
             return
-        starters = (x for one in self._after.runs.schedules for x in one.starters)
+        starters = (x for one in self.after.runs.schedules for x in one.starters)
         back = {one.machine for one in starters if self._period.includes(one.returned_wall_ms)}
-        back -= {one.machine for one in self._after.absences}
+        back -= {one.machine for one in self.after.absences}
         absences = tuple(x for x in self.earlier_absences if x.machine in back)
         if absences:
             yield Finding(Kind.RECOVERED, absences=absences)
@@ -214,8 +221,8 @@ class Comparison:
             return
         told = {x.expression for x in (*self._old, *self._new) if x.is_broken}
         active = self._before and self._before.is_overrun and self._before.active
-        failures = list_failures(self._after.runs)
-        done = {run.label for run in self._after.runs.done}
+        failures = list_failures(self.after.runs)
+        done = {run.label for run in self.after.runs.done}
         for run in reversed(failures):
             is_told = parse_expression_of(run) in told or (
                 active
@@ -232,7 +239,7 @@ class Comparison:
 
     def _was_machine_failing(self, failures: list[JobRun], run: JobRun) -> bool:
         """Return whether the machine of ``run`` has failed lately, or since its last success."""
-        machine, runs = run.known_machine, self._after.runs
+        machine, runs = run.known_machine, self.after.runs
         earlier = (x for x in reversed(failures) if x.wall_ms <= self._reported_ms)
         reported = next((x for x in earlier if x.known_machine == machine), None)
         if reported is None or is_older_than_retained(runs, reported.wall_ms, self._successes_max):
@@ -247,7 +254,7 @@ class Comparison:
         """Yield the latest due time without an outcome before a success in the period."""
         if not self._successes:
             return
-        after, found = self._after, (*self._old, *self._new)
+        after, found = self.after, (*self._old, *self._new)
         labels = {run.label for run in (*after.runs.done, *list_failures(after.runs))}
         labels.add(after.active.work.label if after.active else "")
         told = {one.expression for one in found if one.is_broken or one.kind is Kind.OVERRUN}

@@ -61,12 +61,14 @@ class JobCounts(msgspec.Struct):
     problems: int = 0
     paused: int = 0
     lost_standby: int = 0
+    schedules_differ: int = 0
     shared_by_users: int = 0
     unwatched: int = 0
 
     def add(self, status: JobStatus, watched: WatchedPrefixes) -> None:
         self.paused += status.pause is not None
         self.lost_standby += bool(status.lost_standby)
+        self.schedules_differ += status.disagreement is not None
         self.shared_by_users += any(one.shared for one in status.live_schedules)
         self.unwatched += bool(status.schedules) and not watched.covers(status.runs.lock)
         self.states[status.state] += 1

@@ -19,8 +19,15 @@ class JobChange(NamedTuple):
     findings: list[Finding]
 
 
-_Examined = tuple[JobStatus, tuple[Absence, ...]]
-"""A job, and the machines that it missed at the start of the period."""
+class _Examined(NamedTuple):
+    """A job's changes, and its warnings at both ends of the period."""
+
+    status: JobStatus
+    is_problem: bool
+    findings: list[Finding]
+    earlier_absences: tuple[Absence, ...]
+    absences: tuple[Absence, ...]
+    has_other_warning: bool
 
 
 class News:
@@ -29,14 +36,13 @@ class News:
     Attributes:
         problems: The number of jobs with a problem or a warning, whether changed or not.
         warnings: How many of those have only a warning.
-        by_kind: The result of :meth:`sort_changes`.
+        by_kind: The changes. :meth:`sort_changes` fills in all three attributes.
 
     """
 
     def __init__(self, period: Period, successes_max: int) -> None:
         self._period, self._successes_max = period, successes_max
         self._jobs: list[_Examined] = []
-        self._changes: list[JobChange] = []
         self._machines: set[str] = set()
         self.problems = self.warnings = 0
         self.by_kind: dict[Kind, list[JobChange]] = {kind: [] for kind in Kind}
@@ -45,35 +51,40 @@ class News:
         """Examine a job; return whether that took calendar work."""
         until_ms = self._period.until_ms
         is_problem = has_problem(hide_open_failure(status, until_ms, now_ms), until_ms)
-        self.problems += is_problem or status.has_warning
-        self.warnings += status.has_warning and not is_problem
-        if not may_have_changed(status, self._period):
-            self._jobs.append((status, status.absences))
-            return False
-        comparison = Comparison(status, extensions, self._period, now_ms, self._successes_max)
-        self._jobs.append((status, comparison.earlier_absences))
-        if findings := comparison.list_changes():
-            self._changes.append(JobChange(status, findings))
-            self._machines.update(x.machine for one in findings for x in one.absences)
-        return True
+        is_compared = may_have_changed(status, self._period)
+        after, findings, earlier = status, [], status.absences
+        if is_compared:
+            comparison = Comparison(status, extensions, self._period, now_ms, self._successes_max)
+            findings = comparison.list_changes()
+            after, earlier = comparison.after, comparison.earlier_absences
+        absences = after.absences
+        self._jobs.append(
+            _Examined(status, is_problem, findings, earlier, absences, after.has_other_warning)
+        )
+        self._machines.update(absence.machine for absence in (*earlier, *absences))
+        return is_compared
 
     def sort_changes(self) -> Iterator[int]:
-        """Drop what was reported about a machine, and fill ``by_kind``; yield the costs."""
-        known = KnownAbsences(self._machines, self._period.since_ms or 0)
-        if self._machines and self._period.since_ms is not None:
-            for status, earlier_absences in self._jobs:
-                known.add_job(status, earlier_absences)
-                yield 1 + len(status.runs.done) // 10
+        """Drop what was reported about a machine, count, and fill ``by_kind``; yield the costs."""
+        known = KnownAbsences(self._machines, self._period)
+        for job in self._jobs if self._machines else ():
+            known.add_job(job.status, job.earlier_absences)
+            yield 1 + len(job.status.runs.done) // 10
         named: set[tuple[Kind, str]] = set()
         repeats: list[JobChange] = []
-        for status, all_findings in self._changes:
-            if findings := known.drop_known(all_findings):
+        for job in self._jobs:
+            status = job.status
+            is_missing = any(not known.is_excused(status, absence) for absence in job.absences)
+            has_warning = is_missing or job.has_other_warning
+            self.problems += job.is_problem or has_warning
+            self.warnings += has_warning and not job.is_problem
+            if findings := known.revise(status, job.findings, job.absences):
                 kind = findings[0].kind
                 machines = {(kind, one.machine) for one in findings[0].absences}
                 # A limit must not cut off one machine behind the many jobs of another.
                 is_repeat = machines and machines <= named
                 (repeats if is_repeat else self.by_kind[kind]).append(JobChange(status, findings))
                 named |= machines
-            yield 1
+            yield 1 + len(job.absences) * len(status.runs.done) // 10
         for change in repeats:
             self.by_kind[change.findings[0].kind].append(change)

@@ -16,6 +16,7 @@ from gorilla.service.jobs.causes import (
 )
 from gorilla.service.jobs.extensions import Extensions
 from gorilla.service.jobs.instability import find_relapse, may_be_unstable
+from gorilla.service.jobs.moves import Move
 from gorilla.service.jobs.records import MissedRun, RunListEntry, list_failures, parse_expression_of
 from gorilla.service.jobs.rules import has_overrun
 from gorilla.service.jobs.standbys import Absence
@@ -52,6 +53,7 @@ class Finding(msgspec.Struct, frozen=True):
         topics: What a reader knows after hearing of the finding. A finding is news if one of its
             topics is new, so a finding without topics is part of another one.
         absences: The machines that are missing, or that have returned.
+        moves: The machines that have another schedule in the place of this one.
         ended: In a change, the problems that are over.
         lost_run: In a change, the run whose lost lease has ended an overrun.
 
@@ -63,6 +65,7 @@ class Finding(msgspec.Struct, frozen=True):
     run: RunListEntry | None = None
     topics: frozenset[Hashable] = frozenset()
     absences: tuple[Absence, ...] = ()
+    moves: tuple[Move, ...] = ()
     ended: tuple["Finding", ...] = ()
     lost_run: JobRun | None = None
 
@@ -102,6 +105,7 @@ def list_findings(
         *unstable,
         *_list_overruns(job, extensions, at_ms, is_present=is_present),
         *_list_flags(job),
+        *_list_disagreement(job),
         *_list_warnings(job),
     ]
     return sorted(found, key=lambda one: one.rank)
@@ -190,6 +194,16 @@ def _list_flags(job: JobStatus) -> Iterator[Finding]:
         ):
             if text:
                 yield Finding(kind, None, one, topics=frozenset([(kind, one.schedule.expression)]))
+
+
+def _list_disagreement(job: JobStatus) -> Iterator[Finding]:
+    if job.disagreement is None:
+        return
+    old, _, moves = job.disagreement
+    status = next(status for status in job.live_schedules if status.schedule is old)
+    # It has no kind of its own, because released notifiers page for a kind that they don't know.
+    cause = Cause.SCHEDULES_DIFFER
+    yield Finding(Kind.LOST_STANDBY, cause, status, topics=frozenset([cause]), moves=moves)
 
 
 def _list_warnings(job: JobStatus) -> Iterator[Finding]:

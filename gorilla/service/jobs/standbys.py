@@ -17,11 +17,11 @@ WARNING_MS_MAX: Final = 7 * 24 * 3_600_000
 
 
 class Absence(NamedTuple):
-    """A missing machine, and the first and the latest due time that it did not start."""
+    """A missing machine, and the first due time and the schedule that it did not start."""
 
     machine: str
     from_wall_ms: int
-    last_wall_ms: int
+    expression: str
 
 
 class Standbys(NamedTuple):
@@ -73,7 +73,7 @@ def find_lost_standby(
         if now_ms >= absent_ms + WARNING_MS_MAX:
             del machines[starter.machine]
         elif now_ms >= lost_ms:
-            absences.append(Absence(starter.machine, absent_ms, due_times_ms[-1]))
+            absences.append(Absence(starter.machine, absent_ms, schedule.expression))
     return Standbys(
         tuple(machines[name] for name in sorted(machines)),
         tuple(sorted(absences)),

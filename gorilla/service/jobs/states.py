@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from gorilla.domain.state.results import JobPause, JobRun, RunHistory, Schedule, Starter
 from gorilla.domain.table import TableReader
 from gorilla.service.jobs.calendar import CronSchedule, ScheduleError
+from gorilla.service.jobs.moves import Disagreement, LiveSchedule, list_disagreements
 from gorilla.service.jobs.records import ActiveRun, belongs_to_schedule
 from gorilla.service.jobs.rules import (
     Deadline,
@@ -91,6 +92,16 @@ class ScheduleStatus(_Condition, frozen=True, kw_only=True):
     """The machines on which several users start the schedule."""
     replaced_by: Schedule | None = None
 
+    def as_live(self) -> LiveSchedule:
+        missing = {absence.machine for absence in self.absences}
+        missed_ms = self.due_wall_ms if self.state is JobState.MISSED else 0
+        starting = tuple(
+            starter.machine
+            for starter in self.machines
+            if starter.machine not in missing and starter.awaited_after_wall_ms >= missed_ms
+        )
+        return LiveSchedule(self.schedule, self.calendar.key, self.machines, starting)
+
 
 class JobStatus(_Condition, frozen=True, kw_only=True):
     """The computed state of a job; it is outdated as soon as the table's ``runs`` change."""
@@ -104,12 +115,19 @@ class JobStatus(_Condition, frozen=True, kw_only=True):
     """The schedules that are not replaced."""
     other_failure: JobRun | None
     """The last run, if it failed and no schedule accounts for it."""
+    disagreement: Disagreement | None
+    """Set if the machines have disagreed about the job's schedule for too long."""
     since_wall_ms: int
     """The state is valid from this time until ``until_wall_ms``."""
 
     @property
     def has_warning(self) -> bool:
-        return any(one.absences or one.shared for one in self.live_schedules)
+        return bool(self.absences) or self.has_other_warning
+
+    @property
+    def has_other_warning(self) -> bool:
+        """Whether the job has a warning that is not about a missing machine."""
+        return self.disagreement is not None or any(one.shared for one in self.live_schedules)
 
     @property
     def absences(self) -> tuple[Absence, ...]:
@@ -150,6 +168,8 @@ def compute_status_of_runs(runs: RunHistory, active: ActiveRun | None, now_ms: i
     elif active is not None:
         states.append(JobState.RUNNING)
     pause_end_ms = pause.until_wall_ms if pause else LAST_WALL_MS
+    disagreement, disagreement_ms = _find_disagreement(runs, live, now_ms)
+    lost_standby = next(filter(None, (one.lost_standby for one in live)), "")
     return JobStatus(
         runs=runs,
         active=active,
@@ -160,13 +180,27 @@ def compute_status_of_runs(runs: RunHistory, active: ActiveRun | None, now_ms: i
         is_failing=JobState.FAILED in states or any(one.is_failing for one in live),
         off_schedule=next(filter(None, (one.off_schedule for one in live)), ""),
         future_run=next(filter(None, (one.future_run for one in live)), ""),
-        lost_standby=next(filter(None, (one.lost_standby for one in live)), ""),
+        lost_standby=lost_standby or (disagreement.summary if disagreement else ""),
         schedules=tuple(schedules),
         live_schedules=tuple(live),
         other_failure=other_failure,
+        disagreement=disagreement,
         since_wall_ms=now_ms if schedules or runs.pauses or runs.ended else 0,
-        until_wall_ms=min([pause_end_ms, *(one.until_wall_ms for one in schedules)]),
+        until_wall_ms=min(pause_end_ms, disagreement_ms, *(one.until_wall_ms for one in schedules)),
     )
+
+
+def _find_disagreement(
+    runs: RunHistory, live: list[ScheduleStatus], now_ms: int
+) -> tuple[Disagreement | None, int]:
+    """Return the latest disagreement that is a warning, and when another one becomes a warning."""
+    if len(live) <= 1:
+        return None, LAST_WALL_MS
+    found = list(list_disagreements(runs, [status.as_live() for status in live]))
+    lasting = [each for each in found if each.warning_wall_ms <= now_ms]
+    coming_ms = [each.warning_wall_ms for each in found if each.warning_wall_ms > now_ms]
+    latest = max(lasting, key=lambda each: each.since_wall_ms, default=None)
+    return latest, min(coming_ms, default=LAST_WALL_MS)
 
 
 def _find_other_failure(runs: RunHistory, *, has_schedule: bool) -> JobRun | None:

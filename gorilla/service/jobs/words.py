@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gorilla.domain.holders import owner_of
 from gorilla.domain.state.results import JobRun
+from gorilla.service.jobs.calendar import CronSchedule
 from gorilla.service.jobs.causes import (
     Cause,
     find_edited_schedule,
@@ -444,6 +445,8 @@ def _explain_future_run(view: JobView, finding: Finding) -> _Words:
 
 def _explain_lost_standby(view: JobView, finding: Finding) -> _Words:
     assert finding.schedule is not None
+    if finding.cause is Cause.SCHEDULES_DIFFER:
+        return _explain_disagreement(view, finding, finding.schedule)
     machines = [one.machine for one in finding.absences]
     names, is_one = _join_names(machines, "and"), len(machines) == 1
     missing = [one.machine for one in view.status.absences]
@@ -470,6 +473,50 @@ def _explain_lost_standby(view: JobView, finding: Finding) -> _Words:
     return _Words(title, why, remedy, dismiss, machines)
 
 
+def _explain_disagreement(view: JobView, finding: Finding, old: ScheduleStatus) -> _Words:
+    staying = old.as_live().starting
+    names, verb = _join_names(staying, "and"), "starts" if len(staying) == 1 else "start"
+    age = _format_age(view, min(move.since_wall_ms for move in finding.moves))
+    old_times, new_times = _describe_moves(finding, old, names_machines=True)
+    why = (
+        f"The job was moved {age} ago, and now runs {new_times}. But {names} still {verb} it "
+        f"{old_times}, so it runs on both schedules."
+    )
+    remedy = (
+        f"Make the same edit in the crontab on {names}, or undo the edit. If both schedules are "
+        "intended, give every machine both lines. If a machine is gone for good, an operator can "
+        "dismiss it. After an edit, tell the cluster from that machine: gorilla crontab install"
+    )
+    # It names no machines: released notifiers would call them missing, and propose a dismissal.
+    return _Words("has different schedules on its machines", why, remedy)
+
+
+def _group_movers(finding: Finding) -> dict[tuple[str, str], list[str]]:
+    """Return the machines that have moved, by the expression and the zone that they have now."""
+    movers: dict[tuple[str, str], list[str]] = {}
+    for move in finding.moves:
+        movers.setdefault((move.new.expression, move.new.zone), []).append(move.machine)
+    return dict(sorted(movers.items()))
+
+
+def _describe_moves(
+    finding: Finding, old: ScheduleStatus, *, names_machines: bool
+) -> tuple[str, str]:
+    """Return the old and the new times, like "at 03:00 every day"; with zones if those differ."""
+    movers = _group_movers(finding)
+    has_one_zone = all(zone == old.schedule.zone for _, zone in movers)
+
+    def describe(expression: str, zone: str) -> str:
+        text = CronSchedule(expression, zone).description
+        return text[:1].lower() + text[1:] + ("" if has_one_zone else f" ({zone})")
+
+    new_times = [
+        describe(*schedule) + (f" on {_join_names(machines, 'and')}" if names_machines else "")
+        for schedule, machines in movers.items()
+    ]
+    return describe(old.schedule.expression, old.schedule.zone), _join_names(new_times, "and")
+
+
 def _explain_sharing(_view: JobView, finding: Finding) -> _Words:
     assert finding.schedule is not None
     shared = finding.schedule.shared
@@ -488,20 +535,40 @@ def _explain_ended_schedule(_view: JobView, finding: Finding) -> _Words:
     status = finding.schedule
     assert status is not None
     schedule = status.schedule
-    was_missed = status.state is JobState.MISSED and not status.replaced_by
+    if finding.cause is Cause.MOVED:
+        return _explain_move(finding, status)
     reason = f": {schedule.ended_reason}" if schedule.ended_reason else ""
     why = _join_sentences(
         f"No machine starts the schedule {_quote_schedule(status)} any more, so its due times are "
         f"no longer watched. It was ended by {owner_of(schedule.ended_by)}{reason}.",
-        "The schedule was missed until then." if was_missed else "",
-        f"Its last run did not succeed. {_describe_failure(status.failure)}"
-        if status.failure
-        else "",
+        _describe_last_problems(status, "The schedule"),
     )
     remedy = (
         "If that was not intended, restore the job's line; its next start resumes the schedule."
     )
     return _Words("has a schedule that has ended", why, remedy)
+
+
+def _explain_move(finding: Finding, old: ScheduleStatus) -> _Words:
+    is_uniform = len({tuple(machines) for machines in _group_movers(finding).values()}) == 1
+    old_times, new_times = _describe_moves(finding, old, names_machines=not is_uniform)
+    why = f"It now runs {new_times} instead of {old_times}."
+    remedies = []
+    if not is_uniform:
+        remedies.append("Unless it is meant to run on each of these, give all machines one line.")
+    if problems := _describe_last_problems(old, "The old schedule"):
+        why += f" {problems}"
+        remedies.append("Check whether the old schedule has left work undone.")
+    return _Words("was moved", why, _join_sentences(*remedies) or "Nothing.")
+
+
+def _describe_last_problems(ended: ScheduleStatus, subject: str) -> str:
+    sentences = []
+    if ended.state is JobState.MISSED and not ended.replaced_by:
+        sentences.append(f"{subject} was missed until then.")
+    if ended.failure:
+        sentences += [f"{subject}'s last run did not succeed.", _describe_failure(ended.failure)]
+    return _join_sentences(*sentences)
 
 
 # Recoveries

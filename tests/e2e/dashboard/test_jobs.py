@@ -10,6 +10,7 @@ from urllib.parse import quote
 import pytest
 
 from gorilla.cli.run.commands import run as run_command
+from tests.support.api.job_sites import PAIR, Site, at
 from tests.support.api.jobs import JobApi
 from tests.support.api.server import running_api
 from tests.support.dashboard.browser import browser_page
@@ -249,6 +250,26 @@ async def test_each_finding_is_shown_in_the_words_of_the_node():
             commands = await page.texts("#view .command code")
             has_command = name in {"edited", "standby"}
             assert commands == ([finding["command"]] if has_command else [])
+
+
+async def test_schedules_that_differ_are_a_warning_under_a_name_of_their_own(tmp_path):
+    async with running_api() as api, browser_page() as page:
+        site = Site("0 3 * * *", api.node)
+        site.is_crontab = True
+        await site.cron(at(3), PAIR)
+        await site.register(at(12), "web-1", schedule="0 4 * * *")
+        await site.leave("", "web-1", schedule="0 3 * * *")
+        site.set_time(at(14))
+
+        await page.open(f"{api.base_url}/")
+        await page.until("1 with schedules that differ", "#view .summary")
+        assert "standby" not in await page.text("#view .summary")
+        await page.go("#/jobs")
+        await page.until("But web-2 still starts it at 03:00", "#view td.job")
+        assert await page.evaluate(ICONS) == ["differing"]
+        await check_layout(page, tmp_path, "page-schedules-differ")
+        await open_job(page, "job")
+        await page.until("Make the same edit in the crontab on web-2", "#view .finding")
 
 
 async def test_a_run_that_hangs_or_has_lost_contact_is_never_called_missed_or_slow():

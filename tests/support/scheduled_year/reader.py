@@ -128,7 +128,12 @@ class Reader:
         for pattern, problems in _LESSER_CHANGES.items():
             if re.search(pattern, change.why):
                 self._known[line] |= problems
-        for ended in (x for x in own if f"starts the schedule '{x.expression}'" in change.why):
+        ended_lines = [x for x in own if f"starts the schedule '{x.expression}'" in change.why]
+        if "It now runs" in change.why:
+            self._require(any(x.machines for x in own), "false cause", line, "its move")
+            left = [x for x in own if not x.machines and x not in (*self._ended, *ended_lines)]
+            ended_lines += [line] if change.cause == "moved" else left
+        for ended in ended_lines:
             self._require(not ended.machines, "false cause", ended, "its end")
             self._require(ended not in self._ended, "told twice", ended, "its end")
             self._ended.add(ended)

@@ -1,8 +1,6 @@
 """A job's report names the true cause, and no problem hides behind another."""
 
 import asyncio
-from datetime import datetime, timedelta
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -14,86 +12,11 @@ from gorilla.domain.table import LockTable
 from gorilla.service.jobs.instability import STEADY_FAILURES, STEADY_SUCCESSES
 from gorilla.service.jobs.states import compute_job_status
 from gorilla.service.jobs.views import build_job_view
-from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
 from gorilla.wire.schedules import ATTEMPTS_MAX
-from tests.support.api.jobs import ChangeReader, JobApi, wall_ms
+from tests.support.api.job_sites import DAILY, HOURLY, MINUTELY, PAIR, Site, at, watch
+from tests.support.api.jobs import wall_ms
 from tests.support.domain.builders import raised
 from tests.support.service.node import Node, on_virtual_time
-
-MINUTELY, HOURLY, DAILY = "* * * * *", "0 * * * *", "0 3 * * *"
-PAIR = "web-1 web-2"
-
-
-def at(hours: float = 0, minutes: float = 0) -> str:
-    return str(datetime.fromisoformat("2027-03-01") + timedelta(hours=hours, minutes=minutes))
-
-
-class Site(JobApi):
-    """Machines that name themselves, although their owners show no name, and a notifier."""
-
-    def __init__(self, schedule: str, node: Node | None = None) -> None:
-        super().__init__(node)
-        self.schedule, self.reader, self.is_crontab = schedule, ChangeReader(self), False
-        self.body: Any = None
-
-    def _name(self, caller: str) -> dict[str, str]:
-        user, _, machine = caller.rpartition("@")
-        origin = JobOrigin(machine=machine, user=user or "root", is_crontab=self.is_crontab)
-        return encode_origin_headers(origin)
-
-    async def begin(self, time: str = "", caller: str = "web-1", job: str = "job", **fields) -> Any:
-        if time:
-            self.set_time(time)
-        body = {"owner": caller.encode().hex(), "timeout": 300, "schedule": self.schedule}
-        return await self.send("POST", f"locks/{job}", body | fields, **self._name(caller))
-
-    async def cron(self, time: str, callers: str = "web-1", code: int = 0, **fields) -> None:
-        for caller in callers.split():
-            if "token" in (grant := await self.begin(time, caller, **fields)):
-                await self.finish(grant, f"exitCode={code}")
-
-    async def extend(self, grant: Any, seconds: int) -> Any:
-        """Let a run go on for so long, with an extension every 100 seconds."""
-        for _ in range(seconds // 100):
-            await asyncio.sleep(100)
-            grant = await self.send("PUT", f"locks/job/{grant['token']}", {"timeout": 300})
-        return grant
-
-    async def register(self, time: str, caller: str = "web-1", **fields) -> None:
-        self.set_time(time)
-        body = {"owner": "cron", "schedule": self.schedule, **fields}
-        assert await self.send("PUT", "jobs/job", body, **self._name(caller)) is None
-
-    async def leave(self, time: str, machine: str, **fields) -> None:
-        self.set_time(time)
-        body = {"owner": "cron", "machine": machine, **fields}
-        assert (await self.send("POST", "jobs/job/leave", body, **self._name(machine)))["left"]
-
-    async def look(self, time: str = "", **query) -> list[str]:
-        """Return the causes that a notifier is told."""
-        self.body = await self.reader.read(time, **query)
-        return [change["finding"]["cause"] for change in self.body["changes"]]
-
-    @property
-    def told(self) -> Any:
-        (change,) = self.body["changes"]
-        return change["finding"]
-
-    async def causes(self, time: str = "") -> list[str]:
-        """Return the causes in the job's findings, and check that the cached list agrees."""
-        job = await self.show(time)
-        listed = next(x for x in (await self.list())["jobs"] if x["resource"] == "job")
-        assert [x["cause"] for x in listed["findings"]] == [x["cause"] for x in job["findings"]]
-        return [one["cause"] for one in job["findings"]]
-
-
-async def watch(schedule: str, callers: str = "web-1", node: Node | None = None) -> Site:
-    """Return a job that has succeeded three times, last at 03:00, and that a notifier has seen."""
-    site, step_h = Site(schedule, node), {MINUTELY: 1 / 60, HOURLY: 1, DAILY: 24}[schedule]
-    for steps in (2, 1, 0):
-        await site.cron(at(3 - steps * step_h), callers)
-    assert await site.look(at(3, 0.1)) == []
-    return site
 
 
 async def collect(site: Site, seconds: int, step_s: int = 20) -> list[str]:

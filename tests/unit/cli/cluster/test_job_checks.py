@@ -3,7 +3,7 @@
 import msgspec
 
 from gorilla.cli.cluster.checks import run_all_checks
-from gorilla.diagnosis.findings import CheckCategory, Finding
+from gorilla.diagnosis.findings import CheckCategory, Finding, FindingSeverity
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobFindingBody, JobListBody
 from tests.support.cli.doctor_cases import evidence, three
 
@@ -67,6 +67,14 @@ def test_problem_is_described_for_a_node_that_sends_no_findings():
 
 def test_jobs_that_several_users_share_get_a_note():
     assert "2 jobs" in findings_about(shared_by_users=2)["users"].text
+
+
+def test_schedules_that_differ_are_a_warning_and_no_note_about_standbys():
+    findings = findings_about(lost_standby=2, schedules_differ=2)
+
+    assert list(findings) == ["schedules"]
+    assert findings["schedules"].grade is FindingSeverity.WARNING
+    assert "2 jobs" in findings["schedules"].text
 
 
 def test_missing_notifier_gets_no_line_that_depends_on_the_path_of_cron():
