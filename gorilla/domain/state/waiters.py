@@ -343,7 +343,9 @@ def unblocked_waiters(
             return
         if waiter.turn_at and not waiter.competes_for(lock):  # the first test saves a call
             continue
-        most = min(most, capacity.allowed_by(waiter.slots))
+        allowed = capacity.allowed_by(waiter.slots)
+        if allowed < most:  # noqa: PLR1730  min() would cost every handover a call
+            most = allowed
         if before < most:
             yield waiter
         before += 1

@@ -583,12 +583,8 @@ class OverviewService:
             holds=statistics.hold_count,
             waiting=statistics.waiter_count,
             as_of_wall_ms=now_ms + table.wall_offset_ms - (age_ms or 0),
-            most_waited=tuple(
-                self._locks.lease_view_with_counts(held[0], now_ms) for held in waited_for if held
-            ),
-            held_longest=tuple(
-                self._locks.lease_view_with_counts(lease, now_ms) for lease in oldest if lease
-            ),
+            most_waited=self._locks.listed_views((held[0] for held in waited_for if held), now_ms),
+            held_longest=self._locks.listed_views(filter(None, oldest), now_ms),
             prefixes=tuple((name, -count) for count, name in statistics.prefixes.first(limit)),
             queues=queues,
             leaders=tuple(leaders.items()),
@@ -680,10 +676,7 @@ class OverviewService:
         )
         now_ms, _ = await self._reads.read_time(stale=True)
         return SearchResult(
-            leases=tuple(
-                self._locks.lease_view_with_counts(lease, now_ms)
-                for lease in search.matching_leases
-            ),
+            leases=self._locks.listed_views(search.matching_leases, now_ms),
             is_complete=search.is_complete,
         )
 

@@ -1,14 +1,15 @@
 """Reads of locks from the node's own state: linearizable by default, or stale on request."""
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from functools import cache, partial
 from statistics import median
 from typing import Final
 
 import msgspec
 
-from gorilla.domain.events import Acquired, Event, Expired, ForceReleasedEvent, ReleasedEvent
 from gorilla.domain.commands import EXCLUSIVE
+from gorilla.domain.events import Acquired, Event, Expired, ForceReleasedEvent, ReleasedEvent
 from gorilla.domain.explanations import (
     Explanation,
     LimitInForce,
@@ -278,20 +279,22 @@ class LockReader:
                 page.append(lease)
         else:
             cursor = last if len(examined) > most else None
-        return LeasePage(
-            leases=tuple(self.lease_view_with_counts(lease, now_ms) for lease in page),
-            cursor=cursor,
-            age_ms=age_ms,
-        )
+        return LeasePage(leases=self.listed_views(page, now_ms), cursor=cursor, age_ms=age_ms)
 
-    def lease_view_with_counts(self, lease: Lease, now_ms: int) -> LeaseView:
-        """Return a lease's view for a list, with holder and waiter counts, at time ``now_ms``."""
-        table, view = self.replica.table, self._lease_view(lease, now_ms)
-        holders, queue = table.holders(lease.lock), table.waiters.queue(lease.lock)
-        limit = find_limit_in_force(table, lease.lock) if lease.slots > EXCLUSIVE else None
-        return msgspec.structs.replace(
-            view, holders=len(holders), waiting=len(queue), limit_in_force=limit
-        )
+    def listed_views(self, leases: Iterable[Lease], now_ms: int) -> tuple[LeaseView, ...]:
+        """Return the views of ``leases`` for a list, with their locks' counts and limits."""
+        table, views = self.replica.table, []
+        # Finding a limit scans all holders of the lock, which may all be listed.
+        find_limit = cache(partial(find_limit_in_force, table))
+        for lease in leases:
+            view = msgspec.structs.replace(
+                self._lease_view(lease, now_ms),
+                holders=len(table.holders(lease.lock)),
+                waiting=len(table.waiters.queue(lease.lock)),
+                limit_in_force=find_limit(lease.lock) if lease.slots > EXCLUSIVE else None,
+            )
+            views.append(view)
+        return tuple(views)
 
     def _lease_view(self, lease: Lease, now_ms: int) -> LeaseView:
         # A lease is valid as long as it is in the state. The next leader's clock resumes from the

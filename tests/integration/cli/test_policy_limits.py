@@ -26,7 +26,7 @@ def test_a_refused_limit_names_the_policy_that_lets_old_and_new_workers_run(shel
     assert [acquire(shell, owner, limit).code for owner, limit in (("new", 3), ("b", 2))] == [0, 0]
     assert "The policy for 'pool/' sets its limit to 3." in explain(shell)
     assert "held by 3 of 3" in shell.done("lock", "show", "pool/a")
-    state, (listed,) = shell.json("lock", "show", "pool/a"), shell.json("lock", "list")
+    state, listed = shell.json("lock", "show", "pool/a"), shell.json("lock", "list")[0]
     assert [holder["limit"] for holder in state["holders"]] == [2, 3, 2]
     assert state["limitInForce"] == listed["limitInForce"] == {"limit": 3, "policy": "pool/"}
 
