@@ -139,8 +139,9 @@ function ofJob(job) {
 /** The history says only "refused". For a job with a limit of attempts, that follows the end of an unsuccessful run.
  * @type {(wait: Happening, happenings: Happening[], jobs: JobBody[]) => boolean} */
 function hadNoAttemptLeft({ kind, resource, ms, startedMs = ms }, happenings, jobs) {
-  const job = kind === "refused" && jobs.find((listed) => listed.resource === resource);
-  if (!job || !job.schedules.some((schedule) => schedule.attempts)) return false;
+  if (kind !== "refused") return false;
+  const job = jobs.find((listed) => listed.resource === resource);
+  if (!job?.schedules.some((schedule) => schedule.attempts)) return false;
   const recorded = happenings.filter((run) => run.resource === resource && run.label && run.fencingToken);
   const stopped = job.runs.filter((run) => run.outcome === "unknown" || run.outcome === "lost");
   const ends = [...recorded.map((run) => run.ms), ...stopped.map((run) => run.atMs)];
