@@ -23,7 +23,7 @@ from gorilla.cli.crontab.rerun_reports import (
     send_report,
 )
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
-from gorilla.cli.invocation import CliState
+from gorilla.cli.invocation import PROGRAM, CliState
 from gorilla.cli.jobs.views import name_machine
 from gorilla.cli.lock.views import describe_job_pause, format_label, format_outcome
 from gorilla.cli.run.commands import (
@@ -74,8 +74,9 @@ def rerun_job(cli: CliState, request: RerunRequest, build_job: Callable[[], JobD
             text = f"{request.name} did not run: {signalled} ended the wait."
             report = RerunReport(text, 128 + signalled.number)
         except (GorillaError, CommandError, ValueError) as error:
-            report = RerunReport(*explain_error(error))
-            is_skipped = report.code == ExitCode.CONFLICT
+            sentence, code = explain_error(error)
+            report = RerunReport(f"{PROGRAM}: {sentence}", code)
+            is_skipped = code is ExitCode.CONFLICT
         send_report(pipe, report)
     # As under cron, a pause or another machine's run must not set off the line's `|| alert`.
     return ExitCode.OK if is_skipped else report.code
