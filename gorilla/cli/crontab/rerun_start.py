@@ -11,6 +11,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -186,11 +187,9 @@ class _Rerun:
         if not self._limit_to_restore:
             return
         client = self._cli.client(deadline_s=UNSTARTED_RUN_DEADLINE_S)
-        start = self._make_start_with_limit(self._limit_to_restore)
+        once: dict[str, Any] = {"schedule": self._make_start_with_limit(self._limit_to_restore)}
         with suppress(AlreadyDone, AttemptsExhausted, JobPaused, LockHeld, Overdue):
-            lock = client.acquire(
-                self._name, owner=owner, timeout=UNSTARTED_RUN_LEASE_S, schedule=start
-            )
+            lock = client.acquire(self._name, owner=owner, timeout=UNSTARTED_RUN_LEASE_S, **once)
             # An operator has just allowed new attempts.
             client.release(lock.resource, lock.token, failed=True, started=False)
         self._limit_to_restore = 0
