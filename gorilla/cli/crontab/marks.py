@@ -25,6 +25,11 @@ def is_accepted(crontab: Crontab, line: CronLine) -> bool:
     return _has_mark(crontab, line, "accept")
 
 
+def labels_next_line(text: str) -> bool:
+    """Return whether a comment is a mark or a tool's label, which applies to whatever follows."""
+    return text.strip() in _MARKS.values() or re.match(_LINE_TOOL_PATTERN, text) is not None
+
+
 def append_mark(line: CronLine, mark: str, cron: Cron | None) -> str:
     """Return the whole line with the mark as its comment, which precedes the command's input."""
     has_input = cron is None or cron.has_input

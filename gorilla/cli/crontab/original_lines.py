@@ -16,7 +16,15 @@ from gorilla.cli.crontab.invocations import Invocation, find_invocations
 from gorilla.cli.crontab.job_names import propose_name, split_digest
 from gorilla.cli.invocation import PROGRAM
 
-_LOG_SPELLINGS: Final = ("{0}{1} 2>&1", "1{0}{1} 2>&1", "{0}{1} 2{0}{1}", "2{0}{1} >&2", "&{0}{1}")
+_LOG_SPELLINGS: Final = (
+    "{0}{1} 2>&1",
+    "1{0}{1} 2>&1",
+    "{0}{1} 2{0}{1}",
+    "2{0}{1} >&2",
+    "&{0}{1}",
+    "2{0}{1} {0}{1}",
+    "2{0}{1} 1{0}{1}",
+)
 _GAPS: Final = (*(" " * count for count in range(9)), "\t")
 _CONDITIONAL_PATTERN: Final = r"if (.*?); then (.*); fi"
 

@@ -37,6 +37,11 @@ from gorilla.wire.names import to_nfc
 _REQUEST_ERRORS: Final = (CommandError, GorillaError, OSError, ValueError)
 
 
+def drop_outcome(sentence: str) -> str:
+    """A request's error may say that nothing was done, but the crontab is changed anyway."""
+    return sentence.replace(" Nothing was done.", "")
+
+
 class ClusterSurvey:
     """The cluster's part of an uninstallation. A cluster that fails never keeps the lines wrapped.
 
@@ -71,7 +76,7 @@ class ClusterSurvey:
         try:
             self._find_departures(converted, report, Scope(newest_first))
         except _REQUEST_ERRORS as error:
-            self.failure = explain_error(error).sentence
+            self.failure = drop_outcome(explain_error(error).sentence)
         self._warn_of_unchecked_jobs(converted, report)
         if self._draft.notifiers and converted is not installed:
             report = self._check(installed)
@@ -93,7 +98,7 @@ class ClusterSurvey:
             return
         for finding in report.findings:
             if finding.kind is FindingKind.CLUSTER and finding.line not in reached:
-                self.failure = finding.text.removeprefix("in cron's environment: ")
+                self.failure = drop_outcome(finding.text.removeprefix("in cron's environment: "))
                 return
 
     def _find_departures(self, converted: Crontab, report: CheckReport, scope: Scope) -> None:

@@ -20,13 +20,14 @@ from gorilla.cli.crontab.install_steps import (
 )
 from gorilla.cli.crontab.options import refuse_connection_options
 from gorilla.cli.crontab.proof import remove_proof_lines, strip_proof_lines
-from gorilla.cli.crontab.uninstall_cluster import ClusterSurvey
+from gorilla.cli.crontab.uninstall_cluster import ClusterSurvey, drop_outcome
 from gorilla.cli.crontab.uninstall_draft import PlainDraft
 from gorilla.cli.crontab.user_crontab import UserCrontab
-from gorilla.cli.failures import CommandError, ExitCode
+from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.invocation import CliState
 from gorilla.cli.options import YES_OPTION, LeafCommand
 from gorilla.cli.terminal.output import Output
+from gorilla.client.errors import GorillaError
 from gorilla.text.quantities import format_count
 
 _LOST_EFFECTS: Final = {
@@ -163,7 +164,12 @@ def _carry_out(
 
 def _tell_cluster(survey: ClusterSurvey, out: Output) -> int:
     """Return the number of schedules that were left; one failed cluster doesn't stop the others."""
-    leave_schedules(survey.departures, out)
+    try:
+        leave_schedules(survey.departures, out)
+    except GorillaError as error:
+        sentence, code = explain_error(error)
+        text = f"Not all schedules are known to be left: {drop_outcome(sentence)}"
+        raise CommandError(text, code) from error
     if survey.failure:
-        raise CommandError(survey.failure, ExitCode.CONFLICT)
+        raise CommandError(f"The cluster was not told: {survey.failure}", ExitCode.CONFLICT)
     return len(survey.departures)

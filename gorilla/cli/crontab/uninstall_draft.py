@@ -7,7 +7,13 @@ from typing import Final
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, parse_crontab
 from gorilla.cli.crontab.guards import PIPES, is_test
 from gorilla.cli.crontab.invocations import find_notifier, is_notifier
-from gorilla.cli.crontab.marks import ACCEPT_MARK, LOCAL_MARK, find_tools, is_marked_local
+from gorilla.cli.crontab.marks import (
+    ACCEPT_MARK,
+    LOCAL_MARK,
+    find_tools,
+    is_marked_local,
+    labels_next_line,
+)
 from gorilla.cli.crontab.original_lines import recover_original
 from gorilla.cli.crontab.programs import SETUP_PROGRAMS
 from gorilla.cli.crontab.shell_words import ShellSyntaxError, parse_shell_line
@@ -60,6 +66,9 @@ class PlainDraft:
         if _is_only_notifier(plain, self._cron):
             self.notifiers.append(line)
             del self._texts[number]
+            # Under the notifier's label, Ansible would overwrite the next job.
+            if labels_next_line(self._texts.get(number - 1, "")):
+                del self._texts[number - 1]
         else:
             self._check_remainder(plain)
             if not unwrapped.invocations:

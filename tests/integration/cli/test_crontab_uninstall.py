@@ -1,13 +1,18 @@
 """``gorilla crontab uninstall`` on the real API, with a ``crontab`` program that keeps a file."""
 
+import asyncio
 import json
 import re
 import shlex
 
 from gorilla.cli.failures import ExitCode
+from gorilla.domain.access import Right
 from tests.integration.cli import test_crontab_install as install_tests
-from tests.integration.cli.test_crontab_install import NIGHTLY
-from tests.support.cli.invoking import DEAD, Terminal, gorilla
+from tests.integration.cli.test_crontab_install import NIGHTLY, Machine
+from tests.support.api.access import grant, guarded_api
+from tests.support.cli.invoking import DEAD, Terminal, gorilla, started
+from tests.support.domain.builders import raised
+from tests.support.service.node import Node
 
 own_system_files = install_tests.own_system_files
 served = install_tests.served
@@ -126,8 +131,46 @@ def test_the_lines_are_unwrapped_without_the_cluster_and_a_repeat_tells_it(
     assert machine.lines == "0 3 * * * GORILLA_MACHINE=pod job\n"
     for text in ("can't be told now", "may also cover", "To finish, run the same command again"):
         assert text in away.err
-    assert "Left" not in away.err
+    assert not re.search("Left|Nothing was done", away.err)
     assert (finished.code, starters(), machine.writes) == (ExitCode.OK, {}, 2)
+
+
+async def run_in_process(machine, *words):
+    """Return the exit code and the messages; only a main thread can handle signals."""
+    home = machine.home / ".config"
+    with started("crontab", *words, "--yes", home=home, **machine.environment) as process:
+        _, err = await asyncio.to_thread(process.communicate)
+    return process.returncode, err
+
+
+async def test_a_token_that_the_cluster_refuses_is_never_reported_as_a_success(tmp_path):
+    async with guarded_api() as api:
+        for name in ("cron", "other"):
+            await api.allow(name, grant(Right.LOCK, prefixes=("cron/",)))
+        machine = Machine(tmp_path / "web-1", api.api.base_url, api.tokens["cron"])
+        machine.write(NIGHTLY)
+        await run_in_process(machine, "install", "--no-wait")
+        results = []
+        for token in ("unknown", api.tokens["other"], api.tokens["cron"]):
+            machine.connect(api.api.base_url, token)
+            results.append(await run_in_process(machine, "uninstall"))
+
+    codes, (unknown, other, own) = zip(*results, strict=True)
+    assert (codes, machine.lines) == ((ExitCode.CONFLICT, ExitCode.CONFLICT, 0), NIGHTLY)
+    assert "The cluster was not told" in unknown
+    assert "Could not leave" in other
+    assert "which has ended" in own
+
+
+async def test_a_cluster_of_version_5_needs_an_operator(tmp_path):
+    async with guarded_api(node=Node(table=raised(5))) as api:
+        machine = Machine(tmp_path / "web-1", api.api.base_url, api.tokens["root"])
+        machine.write(NIGHTLY)
+        await run_in_process(machine, "install", "--no-wait")
+        code, err = await run_in_process(machine, "uninstall")
+
+    assert (code, machine.lines) == (ExitCode.OK, NIGHTLY)
+    assert re.search(r"must run: gorilla job retire cron/job-\w+ --schedule '0 3 ", err)
 
 
 def test_a_schedule_of_gorilla_run_is_left_and_a_plain_lock_stays(machine, starters):

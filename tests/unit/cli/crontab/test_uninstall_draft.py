@@ -139,7 +139,7 @@ def test_an_edited_line_does_without_gorilla_what_it_did_under_the_lock(cron, ob
 @pytest.mark.parametrize(
     ("command", "plain"),
     [
-        ("/opt/gorilla cron x -c 'a >> /l 2>&1'", "a >> /l 2>&1"),
+        ("/usr/bin/gorilla cron x -c 'a >> /l 2>&1'", "a >> /l 2>&1"),
         ("gorilla --context b cron x --log=l --command='a 1' # c", "a 1 >> l 2>&1 # c"),
         ("gorilla cron x -c 'a; a' --log /dev/null", "( a; a ) > /dev/null 2>&1"),
         ("gorilla cron x --log l -c 'cd sub && a'%in", "( cd sub && a ) >> l 2>&1%in"),
@@ -243,3 +243,10 @@ def test_only_notifiers_and_accept_marks_go_and_other_uses_of_gorilla_are_named(
         "Ansible writes line 6,",
         "line 3 is a",
     ]
+
+
+@pytest.mark.parametrize("label", ["#Ansible: notifier", "# gorilla: local"])
+def test_the_label_of_a_notifier_does_not_pass_to_the_next_job(label):
+    draft = PlainDraft(parse(f"{label}\n* * * * * gorilla job notify\n@daily a\n"), Cron.DEBIAN)
+
+    assert draft.crontab.lines == ("@daily a",)
