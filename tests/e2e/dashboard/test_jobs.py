@@ -246,10 +246,12 @@ async def test_each_finding_is_shown_in_the_words_of_the_node():
                 assert text in rows[name]
             assert DESCRIPTION in rows[name]
             assert await page.text("#view .description") == DESCRIPTION
-            # A job of gorilla cron is repeated with its own line.
             commands = await page.texts("#view .command code")
-            has_command = name in {"edited", "standby"}
-            assert commands == ([finding["command"]] if has_command else [])
+            if name in {"expired", "stopped", "unstarted"}:
+                assert commands == [f"gorilla job run {name}"]
+            else:
+                has_command = name in {"edited", "standby"}
+                assert commands == ([finding["command"]] if has_command else [])
 
 
 async def test_schedules_that_differ_are_a_warning_under_a_name_of_their_own(tmp_path):
