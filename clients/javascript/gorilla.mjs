@@ -963,7 +963,7 @@ const leaseId = ({ fencingToken, resource }) => `${fencingToken} ${resource}`;
 /** The leases and the group's secret in a grant or an extension. */
 const holdOf = (body) => ({ leases: body.locks ?? [body], group: body.group });
 
-/** The secret of the group that a lease was granted with, if any: its release would end the lease under any token. */
+/** The secret of a lease's group. The token shows it only until the lease is extended on its own. */
 const groupOfLease = ({ token }) => /^(.+)\.\d+$/.exec(token)?.[1];
 
 const isGroup = (body) => isString(body.group) && Array.isArray(body.locks) && body.locks.length > 0;
@@ -1707,8 +1707,7 @@ export class Gorilla {
         return undefined;
       }
       const attempt = Math.min(this.#attemptMs, Math.max(OUTAGE_MS, shortestMs(leases) / 3));
-      const hold = { leases, group: grant.group ?? groupOfLease(grant), isPartOfGroup: !grant.group };
-      const { body, sent } = await new Extension(timeout).send(this, hold, { deadline, attempt, signal });
+      const { body, sent } = await replaceSecrets(this, grant, timeout, { deadline, attempt, signal });
       const renewed = leases.map((lease) => holdOf(body).leases.find((one) => isSameHold(one, lease)));
       if (renewed.every((lease) => lease?.timeout > 0)) {
         return { body: grant.group ? { ...body, locks: renewed } : renewed[0], sent };
@@ -2108,7 +2107,7 @@ class Extension {
     const isKnown = (one) => hold.leases.some((lease) => isSameHold(one, lease));
     const isExpected = (body) =>
       hold.group ? isGroup(body) && (hold.isPartOfGroup || body.locks.every(isKnown)) : isKnown(body);
-    const options = { body: () => ({ timeout: this.#timeout }), ...limits };
+    const options = { body: () => ({ timeout: this.#timeout, leaveGroup: hold.leavesGroup }), ...limits };
     for (let tries = 0; ; tries++) {
       try {
         return await askAbout(gorilla, hold, "PUT", "", options, { ...this.#request, isExpected });
@@ -2119,6 +2118,21 @@ class Extension {
         [this.#timeout, this.#request] = [refusal.problem.remaining + 0.001, newRepeatableRequest()];
       }
     }
+  }
+}
+
+/** Extend a grant so that no earlier secret releases it, not even that of a group which a single lock came with. */
+async function replaceSecrets(gorilla, grant, timeout, limits) {
+  const extend = (more) => new Extension(timeout).send(gorilla, { ...holdOf(grant), ...more }, limits);
+  if (grant.group) return extend();
+  try {
+    return await extend({ leavesGroup: true });
+  } catch (error) {
+    const refusal = refusalIn(error);
+    if (refusal?.code !== "upgrade_unfinished" && !rejectsField(refusal, "leaveGroup")) throw error;
+    // In an older cluster, the lock stays in its group, whose secret has to be replaced too. This is safe after an
+    // unanswered attempt: both requests need the old secret and replace it, so only one can extend this lock.
+    return extend({ group: groupOfLease(grant), isPartOfGroup: true });
   }
 }
 

@@ -83,12 +83,21 @@ class Release(ReplicatedStruct, frozen=True, tag=2):
 class Renew(ReplicatedStruct, frozen=True, tag=3):
     """Extend the lease that carries ``secret``, and replace that secret with ``new_secret``."""
 
+    leaves_group: ClassVar[bool] = False
+
     lock: LockName
     secret: Secret
     new_secret: Secret
     ttl_ms: TtlMs
     holder: Holder | None = None
     """If given, the lease must have this holder."""
+
+
+class RenewAndLeaveGroup(Renew, frozen=True, tag=74, gc=False):
+    """Like :class:`Renew`; afterwards, no command for the lease's group, if any, affects it."""
+
+    feature_level: ClassVar[int] = 7
+    leaves_group: ClassVar[bool] = True
 
 
 class AcquireAll(ReplicatedStruct, frozen=True, tag=4):
@@ -629,6 +638,7 @@ UnkeyedCommand = (
     Acquire
     | Release
     | Renew
+    | RenewAndLeaveGroup
     | AcquireAll
     | AcquireV3
     | AcquireV4

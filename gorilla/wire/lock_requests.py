@@ -161,6 +161,15 @@ _KeepTokenFlag = Annotated[
     ),
     ParsedBy(parse_json_bool),
 ]
+_LeaveGroupFlag = Annotated[
+    bool,
+    Meta(
+        description="true: if the lock was granted in a group, it leaves that group, whose "
+        "extension and release then no longer affect it. Not with keepToken. Needs cluster "
+        "version 7. Default: false.",
+    ),
+    ParsedBy(parse_json_bool),
+]
 RunOnceLabel = Annotated[
     Label,
     Meta(
@@ -303,12 +312,25 @@ class AcquireAnyBody(_LockRequest, frozen=True):
     """The names of the locks, each only once; the first free lock is granted."""
 
 
-class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A request to extend a lock, or several that were granted together."""
+class ExtendGroupBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to extend several locks that were granted together."""
 
     timeout: RequestedSeconds
     owner: Annotated[Owner, ParsedBy(parse_optional_owner)] | UnsetType | None = UNSET
     keep_token: _KeepTokenFlag | UnsetType = UNSET
+
+
+class ExtendBody(ExtendGroupBody, frozen=True, kw_only=True):
+    """A request to extend a lock."""
+
+    leave_group: _LeaveGroupFlag | UnsetType = UNSET
+
+
+NEW_TOKEN_OUTSIDE_GROUP: Final[dict[str, object]] = {
+    "if": {"required": ["leaveGroup"], "properties": {"leaveGroup": {"const": True}}},
+    "then": {"properties": {"keepToken": {"const": False}}},
+}
+"""The token of a group's lock names the group, so a lock that leaves needs a new token."""
 
 
 class GroupBody(WireBody, frozen=True, kw_only=True):

@@ -208,6 +208,7 @@ PLANTED_LONG = [
     "skipped-number-refused",
     "lower-number-executed",
     "key-lost-at-finalisation",
+    "lock-stays-in-its-group",
     "extended-past-its-lifetime",
     "policy-not-asked-at-claim",
     "lost-holder-saves",

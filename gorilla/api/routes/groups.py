@@ -23,7 +23,7 @@ from gorilla.domain.access import Right
 from gorilla.domain.outcomes import NotFound, ReleasedAll, RenewedAll
 from gorilla.service.access.rights import UNRESTRICTED_CALLER, Caller
 from gorilla.service.replication.submission import IdempotencyKey
-from gorilla.wire.lock_requests import ExtendBody, GroupBody
+from gorilla.wire.lock_requests import ExtendGroupBody, GroupBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 
 _GROUP_PATH: Final = "/api/v1/groups/{group}"
@@ -46,7 +46,7 @@ class GroupRoutes(RouteGroup):
         _GROUP_PATH,
         "extendGroup",
         _HOLDER_PERMISSION,
-        body=ExtendBody,
+        body=ExtendGroupBody,
         example={"timeout": 60, "owner": "worker-1"},
         links=GROUP_LINKS,
         problems=(

@@ -86,6 +86,7 @@ from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.bodies import HolderBody, LockBody, LockListBody, LockStateBody
 from gorilla.wire.idempotency import INSTANCE_PREFIX
 from gorilla.wire.lock_requests import (
+    NEW_TOKEN_OUTSIDE_GROUP,
     ONE_OF_TIMEOUT_AND_SESSION,
     AcquireAllBody,
     AcquireAnyBody,
@@ -230,10 +231,17 @@ class LockRoutes(RouteGroup):
         "extendLock",
         _HOLDER_PERMISSION,
         body=ExtendBody,
+        body_schema=NEW_TOKEN_OUTSIDE_GROUP,
         example={"timeout": 60, "owner": "worker-1"},
         in_batch=True,
         links=_LEASE_LINKS,
-        problems=(Code.LOCK_NOT_FOUND, Code.NOT_OWNER, Code.TIMEOUT_TOO_SHORT, *WRITE_PROBLEMS),
+        problems=(
+            Code.LOCK_NOT_FOUND,
+            Code.NOT_OWNER,
+            Code.TIMEOUT_TOO_SHORT,
+            Code.UPGRADE_UNFINISHED,
+            *WRITE_PROBLEMS,
+        ),
         common_rank=2,
     )
     async def extend(
@@ -244,16 +252,21 @@ class LockRoutes(RouteGroup):
         timeout_ms: int,
         owner: str | None,
         keep_token: bool | None,
+        leave_group: bool | None,
         key: IdempotencyKey | None,
     ) -> LockBody:
         """Extend a lock.
 
         Extends the lock: it is held for timeout from now on. Without keepToken, the token is
-        replaced, and the old one is no longer valid. The id and createdAt stay the same.
+        replaced, and the old one is no longer valid. The id and createdAt stay the same. A lock
+        that was granted in a group stays in that group, unless leaveGroup is true.
 
         Returns:
             The lock is extended, and has a new token unless keepToken is true.
         """
+        if leave_group and keep_token:
+            call.errors.add("keepToken", "can't be true with leaveGroup, which needs a new token")
+            call.errors.raise_if_any()
         outcome = call.unwrap_replayed(
             await self._locks.renew(
                 resource,
@@ -261,6 +274,7 @@ class LockRoutes(RouteGroup):
                 ttl_ms=timeout_ms,
                 holder=owner,
                 keeps_secret=bool(keep_token),
+                leaves_group=leave_group is True,
                 key=key,
                 is_gone=call.request.is_disconnected,
             )

@@ -184,9 +184,15 @@ def extend(
     timeout_s: float,
     owner: str | None = None,
     key: str | None = None,
+    *,
+    leaves_group: bool = False,
 ) -> Call[LockBody]:
     """Extend a hold to ``timeout_s`` from now on; this replaces its token."""
-    body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
+    body = ExtendBody(
+        timeout=timeout_s,
+        owner=UNSET if owner is None else owner,
+        leave_group=leaves_group or UNSET,
+    )
     return build_write_call(
         "PUT",
         lease_path(resource, token),

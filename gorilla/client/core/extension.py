@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla.client.calls import Call, groups, locks, sessions
-from gorilla.client.calls.call import Query, reject_mismatched_responses
+from gorilla.client.calls.call import Query, mark_required_feature, reject_mismatched_responses
 from gorilla.client.calls.options import FAILED, SUCCEEDED
 from gorilla.client.core.cleanup import TEMPORARY_ERRORS
 from gorilla.client.core.lease import Hold
@@ -41,6 +41,7 @@ from gorilla.client.log import log
 from gorilla.text.quantities import format_duration
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import RESOURCES_MAX, GroupBody
+from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:
     import msgspec
@@ -101,6 +102,10 @@ class HoldCallBuilder(Protocol[T]):
         """Return an extension after which no earlier secret can release the hold."""
         return self.extend(timeout_s)
 
+    def replace_secrets_in_older_cluster(self, timeout_s: float) -> Call[T]:
+        """Like :meth:`replace_secrets`, where a lock can't leave its group."""
+        return self.extend(timeout_s)
+
     def release(self, outcome: Query | None = None) -> Call[None]: ...
 
     def status(self) -> Call[Any]:
@@ -127,16 +132,23 @@ class SingleLockCallBuilder(HoldCallBuilder[LockBody]):
         return self.body.timeout
 
     @override
-    def extend(self, timeout_s: float) -> Call[LockBody]:
-        call, grant = locks.extend(self.body.resource, self.body.token, timeout_s), self.body.id
+    def extend(self, timeout_s: float, *, leaves_group: bool = False) -> Call[LockBody]:
+        body, grant = self.body, self.body.id
+        call = locks.extend(body.resource, body.token, timeout_s, leaves_group=leaves_group)
         return replace(
             call, decode=reject_mismatched_responses(call.decode, lambda lock: lock.id == grant)
         )
 
     @override
     def replace_secrets(self, timeout_s: float) -> Call[LockBody]:
-        # The owner may hold the lock in a group, whose secret releases it too. Only the token shows
-        # that: it is the group's secret, a dot, and a number.
+        # The owner may hold the lock in a group, whose secret releases it too.
+        call = self.extend(timeout_s, leaves_group=True)
+        return mark_required_feature("how to take a lock out of its group", call)
+
+    @override
+    def replace_secrets_in_older_cluster(self, timeout_s: float) -> Call[LockBody]:
+        # The group's secret has to be replaced too. Unless the lock was extended on its own, its
+        # token is that secret, a dot, and a number.
         group, grant = self.body.token.rpartition(".")[0], self.body.id
         if not group:
             return self.extend(timeout_s)
@@ -421,10 +433,20 @@ class HoldExtender:
             GorillaError: The secrets may not have been replaced.
 
         """
+        try:
+            await self._send_secret_replacement(self.kind.replace_secrets)
+        except (RequestRefused, OutcomeUnknown) as error:
+            if error.refusal is None or error.refusal.code != ProblemCode.UPGRADE_UNFINISHED:
+                raise
+            # Also after an unanswered attempt: both requests need the old secret and replace it, so
+            # only one of them can extend this lock.
+            await self._send_secret_replacement(self.kind.replace_secrets_in_older_cluster)
+
+    async def _send_secret_replacement(self, build_call: Callable[[float], Call[Any]]) -> None:
         timeout_s = max(self.kind.left_s, 0 if self.hold.timeout_s == inf else self.hold.timeout_s)
         refusals = 0
         while True:
-            call = self.unanswered = self.kind.replace_secrets(max(timeout_s, ROUNDING_MARGIN_S))
+            call = self.unanswered = build_call(max(timeout_s, ROUNDING_MARGIN_S))
             try:
                 self.apply_outcome(await self.requester.request(call))
             except TimeoutTooShort as error:

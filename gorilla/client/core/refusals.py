@@ -36,7 +36,7 @@ _REDIRECT_EXCERPT_CHARS: Final = 400
 _SECRET_IN_PATH_PATTERN: Final = r"(/api/v1/(?:locks/[^/?]+|groups|sessions)/)[^/?]+"  # noqa: S105  a pattern
 
 _UNKNOWN_FIELD_PATTERN: Final = (
-    f"(onceFor|schedule|{'|'.join(SCHEDULE_OPTIONS.values())}): is not a known field"
+    f"(leaveGroup|onceFor|schedule|{'|'.join(SCHEDULE_OPTIONS.values())}): is not a known field"
 )
 
 ERROR_CLASSES: Final[dict[ProblemCode, type[GorillaError]]] = {

@@ -100,7 +100,7 @@ def renew(state: WorkingState, command: Renew) -> UnreplayedOutcome:
         return refusal
     if is_too_late_to_extend(state, lease, command.ttl_ms):
         return _NOT_FOUND
-    secret, group = command.new_secret, lease.group
+    secret, group = command.new_secret, "" if command.leaves_group else lease.group
     lease = extend_lease(state, lease, secret, command.ttl_ms, restored=False, group=group)
     return Renewed(lease, state.remaining_ms(lease))
 

@@ -30,6 +30,7 @@ from gorilla.domain.commands import (
     ReleaseWithOutcome,
     Renew,
     RenewAll,
+    RenewAndLeaveGroup,
     SaveCheckpoint,
     SaveCheckpointWithFailure,
     StartOrigin,
@@ -53,6 +54,7 @@ from gorilla.domain.versions import (
     JOB_ORIGINS_LEVEL,
     JOBS_LEVEL,
     KEPT_GROUP_SECRETS_LEVEL,
+    LEAVE_GROUP_LEVEL,
     OWNER_INSTANCES_LEVEL,
     START_TERMS_LEVEL,
     WORK_RESULTS_LEVEL,
@@ -495,6 +497,7 @@ class LockService(LockReader):
         ttl_ms: int,
         holder: str | None = None,
         keeps_secret: bool = False,
+        leaves_group: bool = False,
         key: IdempotencyKey | None = None,
         is_gone: IsCallerGone | None = None,
     ) -> Outcome:
@@ -506,20 +509,24 @@ class LockService(LockReader):
             ttl_ms: As in :meth:`acquire`.
             holder: When given, the lease must be this holder's.
             keeps_secret: Whether the secret stays instead, so that the renewal can be repeated.
+            leaves_group: Whether the lease also leaves its group, if it has one.
             key: The idempotency key, if there is one.
             is_gone: As in :meth:`acquire`; if nothing is done, the old secret stays valid.
 
         Raises:
             NotServedError: Nothing was done, and nothing will be.
             OutcomeUnknownError: The lease may have been renewed, under a secret that is lost.
+            UpgradeUnfinishedError: The cluster version does not support ``leaves_group``.
 
         """
+        if leaves_group:
+            await self._require_cluster_version(LEAVE_GROUP_LEVEL)
         if not has_secret_length(secret):
             return NotFound()
         if not lock.isascii():
             lock = stored_name_for_secret(self.replica.table, lock, secret)
         capped_ms = min(ttl_ms, self._settings.max_timeout_ms)
-        command = Renew(
+        command = (RenewAndLeaveGroup if leaves_group else Renew)(
             lock, secret, secret if keeps_secret else self._make_secret(), capped_ms, holder
         )
         return await self._commands.submit(command, key, is_gone)

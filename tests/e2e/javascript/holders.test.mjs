@@ -82,7 +82,7 @@ test("a late release never ends the next client's hold of any kind", async (t) =
   const session = (await gorilla.ask("POST", "/api/v1/sessions", { body })).body.id;
   const kinds = [{}, { mode: "shared" }, { limit: 2 }, { session }, { onceFor: "today" }];
   const capped = await setPolicy(t, { maxTimeout: 100, maxLifetime: 200 });
-  const [a, b, c, d, e, f] = Array.from("abcdef", fresh);
+  const [a, b, c, d] = Array.from("abcd", fresh);
   const cases = [
     ...kinds.map((options) => [
       fresh("late"),
@@ -93,7 +93,6 @@ test("a late release never ends the next client's hold of any kind", async (t) =
     [fresh("shorter"), (client, name) => client.acquire(name, { ...WORKER, timeout: 100 })],
     [[a, b], (client) => client.acquire([b, a], { ...WORKER, timeout: 100 })],
     [c, (client) => client.acquireAny([d, c], WORKER)],
-    [[e, f], (client) => client.acquire(f, WORKER)], // a group's release also ends a lock that has a new token
   ];
   for (const [resource, acquire, options] of cases) {
     const { late } = await leaveHold(t, resource, options);
@@ -104,6 +103,29 @@ test("a late release never ends the next client's hold of any kind", async (t) =
     assert.equal(lock.fencingToken, (await show(lock.resource)).holders[0].fencingToken);
     assert.equal(lock.label, options?.onceFor);
     assert.equal(await lock.release(), true);
+  }
+});
+
+test("where a lock can't leave its group, the group's secret is replaced, even after a lost response", async (t) => {
+  const errors = [{ field: "leaveGroup", message: "is not a known field" }];
+  const refusals = [
+    { status: 409, code: "upgrade_unfinished", detail: "This needs cluster version 7." },
+    { status: 400, code: "invalid_request", detail: "leaveGroup: is not a known field", errors }, // up to 0.6
+  ];
+  for (const refusal of refusals) {
+    for (const earlier of [[], [{ status: 504, code: "outcome_unknown", detail: "No outcome." }]]) {
+      const [proxy, resources] = [await proxied(t), [fresh("member"), fresh("member")]];
+      const { late } = await leaveHold(t, resources);
+      proxy.answers = ({ body }) => {
+        const problem = body.includes("leaveGroup") && (earlier.pop() ?? refusal);
+        return problem && { status: problem.status, type: "application/problem+json", body: problem };
+      };
+
+      const lock = await new Gorilla(proxy.url).acquire(resources[1], WORKER);
+
+      assert.equal((await late.deliver()).status, 404);
+      assert.equal(await lock.release(), true);
+    }
   }
 });
 

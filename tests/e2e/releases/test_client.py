@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from gorilla.client import AlreadyDone, Client, Conflict
+from gorilla.client import AlreadyDone, Client, Conflict, NotFound
+from gorilla.domain.versions import LEAVE_GROUP_LEVEL
 from tests.support.client.older import refuses_what_is_new
 from tests.support.cluster.nodes import Nodes
 from tests.support.releases.builds import RELEASES, released_build
@@ -63,5 +64,33 @@ async def test_labels_checkpoints_and_groups_work_against_a_released_node(
         await nodes.until_ready()
 
         await asyncio.to_thread(check_level_3_features, nodes.url("n1"))
+    finally:
+        nodes.close()
+
+
+def check_takeover_from_a_group(url: str) -> None:
+    with Client(url) as client:
+        group = client.acquire_all(["a", "b"], owner="worker", timeout=600)
+        with client.lock("a", owner="worker", timeout=600, reuse=True) as held:
+            # A node that ignored leaveGroup would accept the group's old secret.
+            with pytest.raises(NotFound):
+                client.release_group(group.group)
+            held.status()
+
+
+@pytest.mark.parametrize(
+    "version", [one for one in reversed(RELEASES) if RELEASES[one].level < LEAVE_GROUP_LEVEL]
+)
+@pytest.mark.in_turn("version")
+async def test_a_lock_that_cannot_leave_its_group_is_safe_from_the_groups_late_release(
+    version, tmp_path, tmp_path_factory
+):
+    nodes = Nodes(tmp_path, 1)
+    try:
+        nodes.builds["n1"] = released_build(version, tmp_path_factory)
+        nodes.start()
+        await nodes.until_ready()
+
+        await asyncio.to_thread(check_takeover_from_a_group, nodes.url("n1"))
     finally:
         nodes.close()

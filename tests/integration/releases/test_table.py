@@ -99,4 +99,4 @@ def test_table_reloaded_from_a_snapshot_stays_identical_to_the_original():
 
     assert {"aside", "former", "overdue", "SetPolicyV3", "AcquireV4", "Overdue"} <= set(+seen)
     assert {"Paused", "ReleasedWithFailure", "SaveCheckpointWithFailure"} <= set(+seen)
-    assert {"AcquireV6", "RegisterJobV6", "Departed"} <= set(+seen)
+    assert {"AcquireV6", "RegisterJobV6", "Departed", "RenewAndLeaveGroup"} <= set(+seen)

@@ -1,16 +1,16 @@
-"""The checkers of numbered requests and kept tokens reject small invalid logs."""
+"""The checkers of numbered requests, kept tokens and left groups reject small invalid logs."""
 
 from dataclasses import replace
 
 import msgspec
 import pytest
 
-from gorilla.domain.commands import Renew, UndoGrant
+from gorilla.domain.commands import ReleaseAll, Renew, RenewAndLeaveGroup, UndoGrant
 from gorilla.domain.events import ReleasedEvent
 from gorilla.domain.outcomes import LimitReached, NotFound, ReleasedAll, Renewed, Superseded
 from gorilla.domain.versions import NUMBERED_REQUESTS_LEVEL
 from gorilla.wire.idempotency import number_key
-from tests.support.sim.checkers.locks import kept_tokens, keys, modes, slots
+from tests.support.sim.checkers.locks import kept_tokens, keys, left_groups, modes, slots
 from tests.support.sim.record.examples import objections
 from tests.support.sim.record.history import Hold
 from tests.support.sim.record.queue_examples import Log, acquire, make_lease
@@ -92,3 +92,13 @@ def test_a_replaced_token_that_was_to_be_kept_is_detected(secret):
     log.do(Renew("r", ANN.secret, ANN.secret, 1_000, None), Renewed(lease, 1_000))
 
     assert bool(objections(kept_tokens.check, log.history)) is (secret != ANN.secret)
+
+
+@pytest.mark.parametrize("kind", [Renew, RenewAndLeaveGroup])
+def test_the_release_of_a_lock_with_a_group_that_it_has_left_is_detected(kind):
+    log = Log()
+    log.grant(ANN, 1)
+    log.do(kind("r", ANN.secret, "new", 1_000), Renewed(make_lease(ANN, "r", 1), 1_000))
+    log.do(ReleaseAll("group"), ReleasedAll((1,)))
+
+    assert bool(objections(left_groups.check, log.history)) is (kind is RenewAndLeaveGroup)

@@ -65,7 +65,7 @@ class Cell(Play):
         self._contended: dict[str, asyncio.Task] = {}
         self._occupied: list[tuple[Grant, str]] = []
         self._won: list[tuple[Grant, str]] = []
-        self._session = self._policy = ""
+        self._session = self._policy = self._inherited_group = ""
         self._keepalives = 0
         self._companions: dict[str, Block] = {}
 
@@ -312,8 +312,21 @@ class Cell(Play):
         )
         await self._until(lambda: all(one.ended for one in blocks.values()), "all blocks to end")
 
-    async def _open_companions(self) -> list[dict[str, Any]]:
-        """Return the commands for their holds."""
+    async def nest_second_lock(self) -> None:
+        """During the work, have a companion with the same options hold the second lock once."""
+        async with self._cluster.starting:
+            [hold] = await self._open_companions(1, self._locks[1])
+            companion = self.history.companions[-1]
+            self._driver.send(hold | self._options)
+            await self._until(lambda: companion.started or companion.ended, "the inner work")
+        if companion.started:
+            self._send("end", hold["program"], fail=False, block=0)
+        await self._until(lambda: companion.ended, "the inner block to end")
+
+    async def _open_companions(
+        self, count: int = COMPANIONS, resource: str = ""
+    ) -> list[dict[str, Any]]:
+        """Return the commands for their holds, by default each of a lock of its own."""
         holds, opened = [], set()
 
         def observe(program: str, seen: dict[str, Any]) -> None:
@@ -321,14 +334,15 @@ class Cell(Play):
             self._companions[program].observe(seen)
             self._changed.set()
 
-        for program in (f"p{secrets.token_hex(4)}" for _ in range(COMPANIONS)):
-            self._companions[program] = Block(time.monotonic(), wanted=(program,))
+        for program in (f"p{secrets.token_hex(4)}" for _ in range(count)):
+            resources = (resource or program,)
+            self._companions[program] = Block(time.monotonic(), wanted=resources)
             self.history.companions.append(self._companions[program])
             self._driver.listeners[program] = partial(observe, program)
             self._send_open(program, shares=self._program)
             options = {"take": "one", "timeout": self._lease_s, "wait": 0}
-            holds.append(command("hold", program, resources=[program], **options))
-        await self._until(lambda: len(opened) == COMPANIONS, "the companions")
+            holds.append(command("hold", program, resources=resources, **options))
+        await self._until(lambda: len(opened) == count, "the companions")
         return holds
 
     # -- faults
@@ -472,6 +486,22 @@ class Cell(Play):
         self.history.first_checkpoint = {"page": 0}
         body = {"checkpoint": self.history.first_checkpoint, "release": True}
         await self._cluster.must("PUT", f"{path_of(self._locks[0])}/{token}/checkpoint", body)
+
+    async def inherit_group(self, *, is_first_extended: bool = False) -> None:
+        """Leave both locks held as a group, as a dead process of the client's owner would."""
+        body = {"resources": self._locks, "owner": self._options["owner"], "timeout": AMPLE_S}
+        group = await self._cluster.must("POST", "locks", body)
+        self._inherited_group = group["group"]
+        self.history.inherited_s = dict.fromkeys(self._locks, AMPLE_S)
+        if is_first_extended:  # its new token does not show the group
+            path = f"{path_of(self._locks[0])}/{group['locks'][0]['token']}"
+            await self._cluster.must("PUT", path, {"timeout": AMPLE_S + 1})
+
+    async def release_inherited_group(self) -> None:
+        """Let the dead process's release arrive late."""
+        status, response = await self._cluster.call("DELETE", f"groups/{self._inherited_group}")
+        if status not in {204, 404}:
+            raise UndecidedError(f"the late release got {status}: {response.get('detail')}")
 
     async def precede(self) -> None:
         """Hold the last lock just before the client, which starts its gap."""
@@ -736,6 +766,7 @@ class Cell(Play):
         for resource in {*self._locks, *granted}:
             holders = (await self._cluster.must("GET", path_of(resource)))["holders"]
             history.holders[resource] = {one["fencingToken"] for one in holders}
+            history.timeouts_s[resource] = max((one["timeout"] for one in holders), default=0)
             await self._read_labels(resource)
             if any(block.schedule for block in history.blocks):
                 status, job = await call("GET", path_of(resource, "jobs"))

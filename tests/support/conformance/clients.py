@@ -60,6 +60,7 @@ _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | 
     "client object": "each run is a process",
     "lifetime": "--max-runtime ends the command, not the hold",
     "release call": "a run releases its lock only by ending",
+    "reuse": "a run with an owner has its own session, so it takes over no hold",
     "shared session": "a run's session is its own until the command starts, and ends with the run",
     "second hold": "a run holds once; after exit code 75, the lock may stay held until its timeout",
 }
@@ -71,6 +72,7 @@ _GO = {
     "set": "Go has no sets",
     "bytes": "encoding/json restores bytes from their base64",
     "shared session": "reuse is always off, so programs in one session share no grant",
+    "reuse": "reuse is always off, so no hold is taken over",
 }
 _COMMON_TRIALS = ("stall", "failing DNS", "hanging DNS")
 _PYTHON_TRIALS = (*_COMMON_TRIALS, "hanging address", "ending session")

@@ -200,6 +200,8 @@ class History:
     location: str = ""
     """Where a redirect pointed."""
     first_checkpoint: Any = None
+    inherited_s: dict[str, float] = field(default_factory=dict)
+    """The time left of each lock that an earlier process of the client's owner has left behind."""
     unix_offset: float = 0
     """Unix time, less the time of the monotonic clock."""
 
@@ -207,6 +209,8 @@ class History:
     holders: dict[str, set[int]] = field(default_factory=dict)
     holders_read: tuple[float, float] = (0, 0)
     """The start and end of reading ``holders``."""
+    timeouts_s: dict[str, float] = field(default_factory=dict)
+    """The longest time left of each lock's holders."""
     labels_done: set[str] = field(default_factory=set)
     jobs: dict[str, str] = field(default_factory=dict)
     """The state of each lock that is a job."""

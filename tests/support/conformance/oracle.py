@@ -435,6 +435,14 @@ def _leaves_the_lock_free(history: History) -> Iterator[str]:
     yield from (f"{one} is still held" for one in history.resources if history.holders.get(one))
 
 
+def _prolongs_no_other_lock(history: History) -> Iterator[str]:
+    yield from _runs(history)
+    for resource, before_s in history.inherited_s.items():
+        left_s = history.timeouts_s[resource]
+        if resource not in history.resources and left_s > before_s:
+            yield f"{resource} had {before_s} s left, and now has {left_s} s"
+
+
 def _repeats_its_keys(history: History) -> Iterator[str]:
     struck = [one for one in history.exchanges if one.fault and one.batch]
     if not struck:
@@ -513,6 +521,7 @@ EXPECTATIONS: dict[str, Check] = {
     "the companions succeed": _companions_succeed,
     "keeps the batch": _keeps_the_batch,
     "leaves the lock free": _leaves_the_lock_free,
+    "prolongs no other lock": _prolongs_no_other_lock,
     "repeats its keys": _repeats_its_keys,
     "stops batching": _stops_batching,
     "the twin succeeds": _twin_succeeds,

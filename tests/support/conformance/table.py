@@ -358,6 +358,11 @@ def _batched(name: str, *steps: Step, lease_s: float = AMPLE_S, **more: Any) -> 
     return _row(name, "single", *steps, lease_s=lease_s, needs="batches", **more)
 
 
+def _takeover(name: str, *steps: Step, lease_s: float = AMPLE_S, **more: Any) -> Scenario:
+    options = {"owner": "worker", "reuse": True}
+    return _row(name, "single", *steps, lease_s=lease_s, needs="reuse", options=options, **more)
+
+
 def _strike_batch(action: str, phase: str = "acquire", count: float = 1) -> Step:
     return arm(action, phase, count=count, only_batches=True)
 
@@ -501,6 +506,19 @@ DIRECTED = (
     _long("later work does not inherit an unheard grant's label", "label",
           *_UNHEARD, HEAL, do("hold", wait=10, label=None), STARTED, RELEASE, END,
           expects="succeeds", lease_s=AMPLE_S, needs="second hold"),
+
+    # A restarted worker takes over single locks of the group that it held.
+    _takeover("a takeover prolongs no other lock of the group", do("inherit_group"), *WORKING, END,
+              expects="succeeds, prolongs no other lock", lease_s=HOUR_S),
+    _takeover("a group is taken over lock by lock",
+              do("inherit_group"), *WORKING, do("nest_second_lock"), END,
+              expects="succeeds, the companions succeed"),
+    _takeover("a group's late release spares a lock that had been extended alone",
+              do("inherit_group", is_first_extended=True), *WORKING, do("release_inherited_group"),
+              END, expects="succeeds"),
+    _takeover("a group's late release spares a takeover whose response was lost",
+              do("inherit_group"), arm("lose response", "extension", count=1), HOLD, STRUCK,
+              STARTED, do("release_inherited_group"), END, expects="succeeds", is_in_subset=False),
 
     # Errors say what is known.
     _long("a lost grant, then an outage", "single",

@@ -8,7 +8,7 @@ from msgspec.structs import astuple, replace
 from gorilla.domain import commands as c
 from gorilla.domain.holders import make_holder
 from gorilla.domain.state.idempotency_keys import REQUEST_DIGEST_BYTES
-from gorilla.domain.versions import OWNER_INSTANCES_LEVEL, POLICY_LIMITS_LEVEL
+from gorilla.domain.versions import LEAVE_GROUP_LEVEL, OWNER_INSTANCES_LEVEL, POLICY_LIMITS_LEVEL
 from tests.support.domain.builders import entry
 from tests.support.domain.queue_state import State, Wait
 
@@ -169,6 +169,9 @@ class Draw:
             c.UndoGrant(hold.lock, secret),
             chance.choice([c.ForceRelease(hold.lock, "why"), c.AskRelease(hold.lock, "eve")]),
         ]
+        if self.state.version >= LEAVE_GROUP_LEVEL:
+            leaving = c.RenewAndLeaveGroup(hold.lock, secret, self.secret(), ttl_ms, holder)
+            alone += [leaving] * (4 if hold.group else 1)
         group = hold.group or secret
         together: list[c.UnkeyedCommand] = [
             c.ReleaseAll(group),

@@ -4,7 +4,7 @@ from typing import Any
 
 from gorilla.domain import commands as c
 from gorilla.domain.limits import NEVER_MS
-from gorilla.domain.versions import POLICY_LIMITS_LEVEL
+from gorilla.domain.versions import KEPT_GROUP_SECRETS_LEVEL, POLICY_LIMITS_LEVEL
 from tests.support.domain.lock_model import kept_ms, shown_ms
 from tests.support.domain.queue_state import BOUNDS, Answer, Hold, Session, State, answer, owner
 
@@ -139,8 +139,11 @@ class Rules(State):
             return NOT_FOUND
         for n, hold in enumerate(holds):
             self.extend(hold, command.ttl_ms)
-            hold.secret = command.new_secret
-            if isinstance(command, c.RenewAll):
+            if isinstance(command, c.RenewAndLeaveGroup):
+                hold.group = ""
+            if isinstance(command, c.Renew):
+                hold.secret = command.new_secret
+            elif command.new_secret != command.secret or self.version < KEPT_GROUP_SECRETS_LEVEL:
                 hold.secret, hold.group = f"{command.new_secret}.{n}", command.new_secret
         of = tuple((hold.lock, hold.secret) for hold in holds)
         pairs = [(hold.token, hold.secret) for hold in holds]

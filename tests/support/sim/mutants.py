@@ -136,6 +136,7 @@ _SLOTS = (
     Mutant(slots.slot_shared_by_identities, _NUMBERED, by=("slots",)),
     Mutant(slots.key_lost_at_finalisation, ("numbered_upgrade",), by=("keys",)),
     Mutant(slots.kept_group_renumbered, _NUMBERED, by=("kept tokens",)),
+    Mutant(slots.lock_stays_in_its_group, _NUMBERED, by=("left groups",)),
 )
 _POLICIES = (
     Mutant(policies.gap_lost_at_snapshot, _QUEUEING, by=("policies", "digests")),

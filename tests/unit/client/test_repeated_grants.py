@@ -71,7 +71,8 @@ async def test_late_release_of_another_client_spares_the_hold(first, second, opt
     late = await delay_release(one, earlier)
 
     async with make_lock(other, second, **JOB | options) as held:
-        assert (await one.io._serve(late)).status == 404
+        has_rest_of_group = (first, second) == ("log+db", "db")
+        assert (await one.io._serve(late)).status == (204 if has_rest_of_group else 404)
 
         assert holders(one) == ["job"]
         assert held.label == options.get("once_for")

@@ -12,6 +12,11 @@ import os
 import random
 from collections import Counter
 
+import pytest
+from msgspec.structs import replace
+
+from gorilla.domain.versions import FEATURE_LEVEL
+from tests.support.domain.builders import entry
 from tests.support.domain.queue_commands import Draw, FleetDraw
 from tests.support.domain.queue_replicas import Replicas
 from tests.support.selection import sized
@@ -20,8 +25,10 @@ EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(40, 200)))
 ENTRIES = 50
 
 
-def played(seed: int, kind: type[Draw] = Draw) -> Counter[str]:
+def played(seed: int, kind: type[Draw] = Draw, *, is_newest: bool = False) -> Counter[str]:
     replicas = Replicas()
+    if is_newest:
+        replicas.apply(replace(entry(0), raises_to=FEATURE_LEVEL))
     draw = kind(seed, replicas.model)
     restarts = random.Random(seed)
     for _ in range(ENTRIES):
@@ -49,17 +56,21 @@ SEEN = {
 }
 """The minimum count of each case in 200 runs for the test to be meaningful."""
 
+SEEN_AT_NEWEST_VERSION = {"asked: RenewAndLeaveGroup": 150}
 
-def test_the_lock_table_matches_the_reference_model():
+
+@pytest.mark.parametrize("is_newest", [False, True], ids=["first versions", "newest version"])
+def test_the_lock_table_matches_the_reference_model(is_newest):
     seen: Counter[str] = Counter()
     for seed in range(EXAMPLES):
         try:
-            seen.update(played(seed))
+            seen.update(played(seed, is_newest=is_newest))
         except Exception as error:
             error.add_note(f"seed {seed}")
             raise
 
-    thin = {what: seen[what] for what, least in SEEN.items() if seen[what] < least * EXAMPLES / 200}
+    wanted = SEEN_AT_NEWEST_VERSION if is_newest else SEEN
+    thin = {what: seen[what] for what in wanted if seen[what] < wanted[what] * EXAMPLES / 200}
     assert thin == {}, seen
 
 

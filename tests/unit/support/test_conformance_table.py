@@ -66,8 +66,11 @@ KNOWN_FAULTS = (
     "a delayed save arrives after a later one, by lock token",
     "the old owner acquires again after a restore",
     "a session survives a restore without its lock",
+    "a takeover prolongs no other lock of the group",
+    "a group is taken over lock by lock",
+    "a group's late release spares a lock that had been extended alone",
 )
-"""Scenarios that a client of 0.3.0 fails."""
+"""Scenarios that a client of 0.3.0 or 0.6.0 fails."""
 
 
 def test_scenario_table_covers_every_policy_field():

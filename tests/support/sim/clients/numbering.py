@@ -20,7 +20,7 @@ from tests.support.sim.clients.queueing import (
     QueueResponse,
 )
 from tests.support.sim.machine.scheduler import NodeClock
-from tests.support.sim.record.history import RequestKind, RequestSpec
+from tests.support.sim.record.history import QueueOperation, RequestKind, RequestSpec
 
 if TYPE_CHECKING:
     from tests.support.sim.world import World
@@ -35,7 +35,7 @@ _ACQUIRES = {RequestKind.ACQUIRE, RequestKind.SEVERAL}
 
 
 class NumberingClient(QueueingClient):
-    """A queueing client with slots, ``"reuse": false`` and ``keepToken``."""
+    """A queueing client with slots, ``"reuse": false``, ``keepToken`` and ``leaveGroup``."""
 
     def __init__(self, world: "World", name: str, clock: NodeClock) -> None:
         super().__init__(world, name, clock)
@@ -45,6 +45,9 @@ class NumberingClient(QueueingClient):
         self._numbers = {first: 0, self._make_id(): 0}
         """The latest number of each slot, least recently created first."""
         self._duplicates: set[Call] = set()
+        self._leaves = world.scheduler.random(f"groups of {name}")
+        self._leaving: dict[int, BelievedHold] = {}
+        """The group of each fencing token that it relies on again once that has surely left."""
 
     def _make_id(self) -> str:
         return f"{self._draws.getrandbits(64):016x}"
@@ -91,6 +94,8 @@ class NumberingClient(QueueingClient):
     def _choose_hold_request(self, belief: BelievedHold) -> RequestSpec:
         if len(belief.locks) > 1 and self._draws.random() < 0.4:
             return self._keyed(self._release_first_member(belief))
+        if belief.is_group and self._leaves.random() < 0.3:
+            return self._keyed(self._take_out_first_member(belief))
         if self._draws.random() < (0.4 if belief.is_group else 0.7):
             return super()._choose_hold_request(belief)
         spec = self._extend(belief)
@@ -98,10 +103,37 @@ class NumberingClient(QueueingClient):
 
     def _release_first_member(self, group: BelievedHold) -> RequestSpec:
         spec = RequestSpec(RequestKind.RELEASE, group.locks[:1], token=group.tokens[0])
+        self._give_up_first_member(group)
+        return spec
+
+    def _take_out_first_member(self, group: BelievedHold) -> RequestSpec:
+        member = replace(group, locks=group.locks[:1], token=group.tokens[0])
+        spec = replace(self._extend(member), kind=RequestKind.EXTEND, leaves_group=True)
+        self._leaving[group.fencing[0]] = group
+        self._give_up_first_member(group)
+        return spec
+
+    def _give_up_first_member(self, group: BelievedHold) -> None:
         self._stop_relying_on({group.fencing[0]})
         group.locks, group.fencing = group.locks[1:], group.fencing[1:]
         group.tokens = group.tokens[1:]
-        return spec
+        if not group.locks:
+            self.beliefs.remove(group)
+
+    @override
+    def _on_granted(self, ask: QueueOperation, response: QueueResponse) -> None:
+        if ask.spec.leaves_group and ask.fencing[0] in self._leaving:
+            group = self._leaving.pop(ask.fencing[0])
+            self._given_up.remove(ask.fencing[0])
+            if self._leaves.random() < 0.6:
+                self._release_rest_next(group)
+        super()._on_granted(ask, response)
+
+    def _release_rest_next(self, group: BelievedHold) -> None:
+        self.beliefs = [belief for belief in self.beliefs if belief is not group]
+        self._stop_relying_on(set(group.fencing))
+        spec = RequestSpec(RequestKind.RELEASE_ALL, group.locks, token=group.token)
+        self._again = self._keyed(spec)
 
     @override
     def _continue_after(self, call: Call, response: QueueResponse) -> None:

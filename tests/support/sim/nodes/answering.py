@@ -95,7 +95,12 @@ def _call_service(process: Process, call: Call) -> Awaitable[Any]:
             lock, spec.token, failed=spec.is_failed, key=key
         ),
         RequestKind.EXTEND: lambda: locks.renew(
-            lock, spec.token, ttl_ms=ttl_ms, keeps_secret=spec.keeps_token, key=key
+            lock,
+            spec.token,
+            ttl_ms=ttl_ms,
+            keeps_secret=spec.keeps_token,
+            leaves_group=spec.leaves_group,
+            key=key,
         ),
         RequestKind.EXTEND_ALL: lambda: locks.renew_all(
             spec.token, ttl_ms=ttl_ms, keeps_secret=spec.keeps_token, key=key

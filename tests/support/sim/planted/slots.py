@@ -1,11 +1,11 @@
-"""Bugs to plant in numbered requests and in extensions that keep their tokens."""
+"""Bugs to plant in numbered requests and in extensions that keep tokens or leave groups."""
 
 from contextlib import AbstractContextManager
 from typing import Any
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import IdempotentCommand
+from gorilla.domain.commands import IdempotentCommand, RenewAndLeaveGroup
 from gorilla.domain.outcomes import Superseded
 from gorilla.domain.rules import held_locks, idempotency
 from gorilla.domain.state.idempotency_keys import REQUEST_DIGEST_BYTES, IdempotencyKeyStore
@@ -154,3 +154,8 @@ def key_lost_at_finalisation() -> AbstractContextManager[None]:
 def kept_group_renumbered() -> AbstractContextManager[None]:
     """Renumber the members' tokens when a partly released group is extended with ``keepToken``."""
     return replaced(held_locks, KEPT_GROUP_SECRETS_LEVEL=FEATURE_LEVEL + 1)
+
+
+def lock_stays_in_its_group() -> AbstractContextManager[None]:
+    """Confirm an extension with ``leaveGroup``, but leave the lock in its group."""
+    return replaced(RenewAndLeaveGroup, leaves_group=False)

@@ -147,6 +147,8 @@ class RequestSpec:
     """For an acquire with ``"reuse": false``, the job that sends it; its long polls share this."""
     keeps_token: bool = False
     """Whether the extension leaves the token unchanged."""
+    leaves_group: bool = False
+    """Whether the extension takes the lock out of its group."""
 
 
 @dataclass(slots=True, kw_only=True)
