@@ -188,6 +188,7 @@ def init(arguments: argparse.Namespace) -> int:
     release = collect_release_files(wheel)
     generated = _generate_files(directory, config, release)
     directory.require_no_manual_edits(generated)
+    previous_wheel = directory.retain_replaced_wheel(generated)
     database, folder = config.database.url.reveal(), directory.folder(first, generated)
     wheelhouse = Wheelhouse(directory.path)
     with tempfile.TemporaryDirectory() as scratch:
@@ -201,6 +202,7 @@ def init(arguments: argparse.Namespace) -> int:
             sys.stdout.write("The tables of the database are up to date.\n\n")
         directory.save(generated, packages, _PUBLIC_FILES)
     wheelhouse.remove_obsolete_files()
+    _print_previous_wheel(previous_wheel)
     if is_upgrade or added or removed or NEW_CA_FILE in directory.files:
         steps += instructions.client_steps()
     sys.stdout.write(readme if arguments.member else steps)
@@ -209,6 +211,11 @@ def init(arguments: argparse.Namespace) -> int:
     for warning in find_database_warnings(database, folder, is_untested=is_untested):
         sys.stderr.write(f"warning: {warning}\n")
     return ExitCode.DONE
+
+
+def _print_previous_wheel(wheel: Path | None) -> None:
+    if wheel:
+        sys.stdout.write(f"For a rollback, the previous wheel is kept as {wheel.absolute()}\n\n")
 
 
 def _refuse_misplaced_url(arguments: argparse.Namespace) -> None:

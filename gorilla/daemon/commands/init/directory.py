@@ -37,6 +37,9 @@ INSTALL_DIRECTORY: Final = "/etc/gorilla"
 CLIENT_FOLDER: Final = "_client"
 """The folder for machines that only run jobs. No member's name can begin with an underscore."""
 
+_PREVIOUS_FOLDER: Final = "_previous"
+"""The wheels that the machines' folders had earlier."""
+
 WHEELHOUSE_FOLDER: Final = "wheelhouse"
 WHEELHOUSE_RECORD: Final = f"{WHEELHOUSE_FOLDER}/wheelhouse.json"
 
@@ -173,6 +176,20 @@ class ClusterDirectory:
         """The wheel in the machines' folders, or None for a directory that 0.3.0 created."""
         names = (name for name in self._digests if name.endswith(".whl") and name in self._stored)
         return next((self.path / name for name in names), None)
+
+    def retain_replaced_wheel(self, generated_files: Mapping[str, bytes]) -> Path | None:
+        """Retain a copy of the folders' wheel if it is being replaced; return the copy's path.
+
+        A rollback needs that wheel, and the folders may have the only copies.
+        """
+        if self.wheel is None:
+            return None
+        content = self._stored[str(self.wheel.relative_to(self.path))]
+        if content == generated_files.get(f"{CLIENT_FOLDER}/{self.wheel.name}"):
+            return None
+        copy = f"{_PREVIOUS_FOLDER}/{self.wheel.name}"
+        self.files[copy] = content
+        return self.path / copy
 
     def set_variable(self, member: str, name: str, value: str) -> None:
         """Set a variable in a member's ``env``; the value must need no quotes."""

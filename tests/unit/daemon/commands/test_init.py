@@ -443,6 +443,29 @@ def test_membership_change_updates_the_member_list_in_every_file(
             assert set(found) == {member.http for member in config.members}
 
 
+def test_refresh_retains_the_replaced_wheel_for_a_rollback(made, tmp_path, capsys):
+    [old] = made.glob("n1/*.whl")
+    content, kept = old.read_bytes(), made / "_previous" / old.name
+    upgrade = ("--refresh", f"--wheel={placeholder_wheel(tmp_path, '0.5.0')}")
+
+    assert update(*upgrade) == 0
+    assert f"the previous wheel is kept as {kept}\n" in capsys.readouterr().out
+    assert update(*upgrade) == update("--remove", "n1") == 0
+    assert list(kept.parent.iterdir()) == [kept]
+
+    assert update("--refresh", f"--wheel={kept}") == 0
+    assert [wheel.read_bytes() for wheel in made.glob("n2/*.whl")] == [content]
+
+
+def test_refresh_retains_another_build_of_the_same_version(made, tmp_path):
+    [old] = made.glob("n1/*.whl")
+    content = old.read_bytes()
+
+    assert update("--refresh", f"--wheel={placeholder_wheel(tmp_path, client='# rebuilt')}") == 0
+
+    assert (made / "_previous" / old.name).read_bytes() == content != old.read_bytes()
+
+
 def test_refresh_with_an_older_release_refuses_to_downgrade(made, tmp_path, capsys):
     assert update("--refresh", f"--wheel={placeholder_wheel(tmp_path, '0.100.0')}") == 0
     before = contents(made)
