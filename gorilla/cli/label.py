@@ -10,20 +10,14 @@ import click
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.jobs.selection import complete_job_names
-from gorilla.cli.lock.views import (
-    format_job_counts,
-    format_label,
-    format_run,
-    format_run_outcome,
-    unset_to_none,
-)
+from gorilla.cli.lock.views import format_job_counts, format_run_outcome, unset_to_none
 from gorilla.cli.options import PREFIX_OPTION, YES_OPTION, CommandGroup, flag, limit_option, option
-from gorilla.cli.terminal.tables import Cell, Column, NameValueList, Table, View
+from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText, Table, View
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client.errors import RequestRefused
 from gorilla.text.shell import format_command, shell_join
-from gorilla.wire.results import RunsBody
-from gorilla.wire.schedules import describe_label, format_due_time
+from gorilla.wire.results import RunBody, RunsBody
+from gorilla.wire.schedules import format_due_time
 from gorilla.wire.times import LAST_WALL_MS
 
 LIST_LIMIT_DEFAULT: Final = 100
@@ -132,18 +126,16 @@ def forget(
         raise CommandError("Give either LABEL or --all.")
     cli.confirm(f"Forget all labels of {resource}?", yes=yes or not everything)
     cli.client().runs.forget(resource, name, by=by or current_user(), reason=reason)
-    cli.out.say(
-        f"Forgot {'all labels' if everything else describe_label(name or '')} of {resource}."
-    )
+    cli.out.say(f"Forgot {'all labels' if everything else repr(name)} of {resource}.")
 
 
 def _format_last_run_row(body: RunsBody) -> Sequence[Cell]:
-    last, running = unset_to_none(body.last), format_label(body.running or "")
+    last, running = unset_to_none(body.last), body.running or ""
     if last is None:
         return body.resource, "", "", "", "", running
     return (
         body.resource,
-        format_label(last.label),
+        last.label,
         format_timestamp(last.at),
         last.owner,
         format_run_outcome(last),
@@ -155,12 +147,11 @@ def _format_labels(body: RunsBody) -> list[View]:
     is_scheduled = body.kept_until_ms == LAST_WALL_MS
     last, done = unset_to_none(body.last), body.done or ()
     labels = [run.label for run in (last, *done) if run]
-    several = _has_several_schedules([*labels, body.running or ""])
     facts = NameValueList(
         [
             ("resource", body.resource),
-            ("running", format_label(body.running or "", with_schedule=several) or None),
-            ("last run", format_run(last, with_schedule=several)),
+            ("running", body.running or None),
+            ("last run", _format_last_run(last) if last else None),
             (
                 "remembered until",
                 "it is retired" if is_scheduled else f"{format_timestamp(body.kept_until)} UTC",
@@ -168,23 +159,19 @@ def _format_labels(body: RunsBody) -> list[View]:
         ]
     )
     rows: list[list[Cell]] = [
-        [
-            format_label(one.label, with_schedule=several),
-            format_timestamp(one.at),
-            one.owner,
-            one.fencing_token,
-        ]
-        for one in done
+        [run.label, format_timestamp(run.at), run.owner, run.fencing_token] for run in done
     ]
     views: list[View] = [facts, Table(_DONE_LABEL_COLUMNS, rows) if rows else "No label is done."]
     if latest := next(filter(format_due_time, labels), None):
         views += [
-            "The command below forgets the last scheduled run, so that it can run again. For the "
-            "label of an earlier run, see -o json.",
+            "The command below forgets the last scheduled run, so that it can run again.",
             format_command("gorilla label forget", [body.resource, latest]),
         ]
     return views
 
 
-def _has_several_schedules(labels: Sequence[str]) -> bool:
-    return len({label.partition(" ")[2] for label in labels if format_due_time(label)}) > 1
+def _format_last_run(run: RunBody) -> StyledText:
+    outcome, style = format_run_outcome(run)
+    return StyledText(
+        f"{run.label}: {outcome} ({run.owner}, {format_timestamp(run.at)} UTC)", style
+    )

@@ -161,7 +161,7 @@ def format_run_outcome(run: RunBody) -> StyledText:
     return StyledText(format_outcome(run), "good" if run.outcome == "succeeded" else "bad")
 
 
-def format_label(label: str, job: JobBody | None = None, *, with_schedule: bool = False) -> str:
+def format_label(label: str, job: JobBody | None = None) -> str:
     """Return the due time of a scheduled run, or else the label itself.
 
     With the ``job``, the due time is in UTC, and has its schedule if the job has several.
@@ -169,8 +169,7 @@ def format_label(label: str, job: JobBody | None = None, *, with_schedule: bool 
     runs, schedules = (job.runs, job.schedules) if job else ((), ())
     due_at = next((run.due_at for run in runs if run.label == label and run.due_at), "")
     expressions = {one.schedule for one in schedules} | {x.schedule for x in runs if x.schedule}
-    with_schedule = with_schedule or len(expressions) > 1
-    return format_due_time(label, due_at, with_schedule=with_schedule) or label
+    return format_due_time(label, due_at, with_schedule=len(expressions) > 1) or label
 
 
 def format_label_note(label: str | UnsetType | None) -> str:
@@ -181,14 +180,12 @@ def format_label_note(label: str | UnsetType | None) -> str:
     return f"due {due}" if due else f"label {label}"
 
 
-def format_run(
-    run: RunBody | None, job: JobBody | None = None, *, with_schedule: bool = False
-) -> Cell:
+def format_run(run: RunBody | None, job: JobBody | None = None) -> Cell:
     """Describe a labelled run in one line: due time or label, outcome, owner and end."""
     if run is None:
         return None
     text, style = format_run_outcome(run)
-    label = format_label(run.label, job, with_schedule=with_schedule)
+    label = format_label(run.label, job)
     subject = label if label == run.label else f"due {label}"
     return StyledText(f"{subject}: {text} ({run.owner}, {format_timestamp(run.at)} UTC)", style)
 

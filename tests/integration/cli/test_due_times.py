@@ -1,4 +1,4 @@
-"""Commands show a scheduled run by its due time, and its label only in JSON and in commands."""
+"""Commands show a scheduled run by its due time, and its label in JSON and under gorilla label."""
 
 import re
 import shlex
@@ -30,7 +30,6 @@ def test_views_show_the_due_time_instead_of_the_label(shell, served, run_job):
     for command, due in {
         "job show backup": IN_UTC,
         "lock show backup": IN_UTC,
-        "label list": IN_LOCAL_TIME,
         "history backup": IN_LOCAL_TIME,
     }.items():
         shown = shell.done(*command.split())
@@ -76,7 +75,16 @@ def test_due_times_name_their_schedules_if_the_job_has_several(shell, run_job):
     run_job("2027-03-02 03:00:05", 0, schedule="0 3 * * 2")
 
     assert f"{IN_UTC} (0 22 * * *)" in shell.done("job", "show", "backup")
-    assert f"{IN_LOCAL_TIME} (0 22 * * *)" in shell.done("label", "show", "backup")
+
+
+@pytest.mark.parametrize(("command", "count"), [("label list", 1), ("label show backup", 3)])
+def test_label_commands_show_the_label_that_forget_takes(shell, run_job, command, count):
+    run_job("2027-03-01 21:00:05", 0, **NIGHTLY)
+
+    shown = shell.done(*command.split())
+
+    assert shown.count(LABEL) == count
+    assert "local time" not in shown
 
 
 def test_label_show_prints_the_command_that_forgets_the_last_due_time(shell, run_job):
@@ -85,7 +93,7 @@ def test_label_show_prints_the_command_that_forgets_the_last_due_time(shell, run
     [line] = re.findall(r"(?m)^gorilla (label forget .*)", shell.done("label", "show", "backup"))
     forgotten = shell(*shlex.split(line))
 
-    assert forgotten.err == f"Forgot the run due {IN_LOCAL_TIME} of backup.\n"
+    assert forgotten.err == f"Forgot '{LABEL}' of backup.\n"
     run_job("2027-03-01 21:30", 0, **NIGHTLY)
 
 
