@@ -3,12 +3,14 @@
 The callers of a program (threads, tasks or goroutines) share one client, and each takes and
 releases a lock again and again. docs/performance.md describes the clients and the method.
 
-``own``       each caller has its own lock.
+``waiting``   each caller has its own lock, and asks for it with ``wait=60``. In Python and
+              JavaScript, the contender ``etcd-lock`` also uses the Lock call of etcd's servers.
+``own``       each caller has its own lock, and leaves ``wait`` at its client's default.
 ``one-lock``  all callers wait for the same lock. Two holders at once end the benchmark.
 
 For each language and load, every contender's program warms up; then they take turns.
 Figures are medians with their range, and a ratio compares the runs of one round. The output is
-Markdown. With --before, the default takes about eight minutes; the first run also installs and
+Markdown. With --before, the default takes about twelve minutes; the first run also installs and
 compiles etcd's clients.
 """
 
@@ -18,30 +20,31 @@ import itertools
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from benchmarks.__main__ import counts
-from benchmarks.languages.report import CONTENDERS, RAMP_S, Run, markdown
+from benchmarks.languages.report import CONTENDERS, RAMP_S, TITLES, Run, markdown
 from benchmarks.languages.running import (
     LANGUAGES,
     Command,
     Printed,
     Program,
     etcd_command,
+    etcd_script_command,
     gorilla_command,
     started,
 )
 from benchmarks.machine import busy_s, description, family_cpu_s, fdatasync_ms
 from benchmarks.peers.__main__ import make_names_parser
 from benchmarks.peers.clusters import NODES, Service, etcd, find_etcd, gorilla
-from benchmarks.peers.report import TITLES
-from benchmarks.peers.results import Load
+from benchmarks.peers.results import WAIT_S, Load
 from benchmarks.started import add_directory_option, run_in_directory, say
 from tests.support.tree import ROOT
 
-KINDS = ("own", "one-lock")
+KINDS = ("waiting", "own", "one-lock")
+ON_ETCD = frozenset({"etcd", "etcd-lock"})
 
 
 @dataclass
@@ -62,15 +65,12 @@ class Bench:
             f"Members with a client: {arguments.members}, followers first."
         )
         commands = {language: self.prepare(language, directory) for language in arguments.languages}
-        loads = [Load("own", callers) for callers in arguments.callers]
-        loads += [Load("one-lock", callers) for callers in arguments.rivals]
-        loads = [load for load in loads if load.kind in arguments.loads]
         with contextlib.ExitStack() as stack:
             shared = {
                 name: stack.enter_context(gorilla(make_directory(directory, name), tree))
                 for name, tree in self.trees.items()
             }
-            for language, load in itertools.product(commands, loads):
+            for language, load in self.list_rows():
                 with self.new_etcd(directory) as own:
                     self.compare(language, load, commands[language], shared | own)
             for name, service in shared.items():
@@ -78,6 +78,18 @@ class Bench:
                 self.notes.append(f"{TITLES[name]}: {service.history.summary()}.")
         holds = sum(len(run.printed.cycles) for run in self.runs if run.load.kind == "one-lock")
         self.verdict = f"Overlaps among the {holds:,} holds of one lock: none."
+
+    def list_rows(self) -> list[tuple[str, Load]]:
+        """Return the language and load of each row; those with calls that may wait come first."""
+        arguments = self.arguments
+        waiting = [Load("waiting", callers) for callers in arguments.waiters]
+        others = [Load("own", callers) for callers in arguments.callers]
+        others += [Load("one-lock", callers) for callers in arguments.rivals]
+        rows = [
+            *itertools.product(arguments.languages, waiting),
+            *itertools.product(arguments.languages, others),
+        ]
+        return [(language, load) for language, load in rows if load.kind in arguments.loads]
 
     @property
     def trees(self) -> dict[str, Path]:
@@ -92,6 +104,9 @@ class Bench:
         }
         if "etcd" in self.arguments.contenders:
             commands["etcd"] = etcd_command(language, make_directory(directory, "etcd"))
+        # Go's client already has the lock that the servers use for this call.
+        if "etcd-lock" in self.arguments.contenders and language != "go":
+            commands["etcd-lock"] = etcd_script_command(language, "etcd-lock")
         return commands
 
     @contextlib.contextmanager
@@ -101,7 +116,7 @@ class Bench:
         Its Python clients leave a lease behind for each cycle. A minute later, their expiry would
         count as the work of another row.
         """
-        if "etcd" not in self.arguments.contenders:
+        if ON_ETCD.isdisjoint(self.arguments.contenders):
             yield {}
             return
         with tempfile.TemporaryDirectory(dir=directory) as place, etcd(Path(place)) as service:
@@ -111,17 +126,19 @@ class Bench:
         self, language: str, load: Load, commands: dict[str, Command], services: dict[str, Service]
     ) -> None:
         """Measure one row of the tables."""
-        lock = f"bench-{language}-{load.clients}" + ("-#" if load.kind == "own" else "")
+        lock = f"bench-{language}-{load.clients}" + ("" if load.kind == "one-lock" else "-#")
+        wait_s = 0 if load.kind == "own" else WAIT_S
         self.versions |= {TITLES[name]: service.version for name, service in services.items()}
         ports = {name: service.followers_first() for name, service in services.items()}
         with contextlib.ExitStack() as stack:
             programs = {}
-            for name, command in commands.items():
-                chosen = ports[name][: self.arguments.members]
-                programs[name] = stack.enter_context(started(command, load.clients, lock, chosen))
+            for name in select_contenders(commands, load):
+                chosen = ports[service_name(name)][: self.arguments.members]
+                program = started(commands[name], load.clients, lock, chosen, wait_s=wait_s)
+                programs[name] = stack.enter_context(program)
             for number, seconds in enumerate(self.lengths_s(language)):
                 for name in sorted(programs, reverse=number % 2 == 1):
-                    measured = observe(programs[name], services[name], load, seconds)
+                    measured = observe(programs[name], services[service_name(name)], load, seconds)
                     run = Run(language, load, name, seconds, *measured)
                     self.record(run, is_warm_up=number == 0)
         self.notes += [
@@ -158,6 +175,14 @@ class Bench:
         print(markdown(self.runs, [self.verdict, *notes]), flush=True)
 
 
+def select_contenders(names: Iterable[str], load: Load) -> list[str]:
+    return [name for name in names if name != "etcd-lock" or load.kind == "waiting"]
+
+
+def service_name(contender: str) -> str:
+    return "etcd" if contender in ON_ETCD else contender
+
+
 def observe(
     program: Program, service: Service, load: Load, seconds: float
 ) -> tuple[Printed, float, float]:
@@ -183,9 +208,11 @@ def parse() -> argparse.Namespace:
     )
     add, names = parser.add_argument, make_names_parser
     add("--languages", type=names(LANGUAGES), default=[*LANGUAGES], help=",".join(LANGUAGES))
-    add("--contenders", type=names(CONTENDERS), help="gorilla,etcd, and with --before also before")
+    contenders = "gorilla,etcd,etcd-lock, and with --before also before"
+    add("--contenders", type=names(CONTENDERS), help=contenders)
     add("--before", type=Path, help="another tree of Gorilla, whose nodes and clients also run")
     add("--loads", type=names(KINDS), default=KINDS, help=",".join(KINDS))
+    add("--waiters", type=counts, default=[64], help="callers of the load waiting: 64")
     add("--callers", type=counts, default=[1, 64], help="with own locks: 1,64")
     add("--rivals", type=counts, default=[16], help="callers on one lock: 16")
     members = "with a client each, which the callers take in turn (default 1, a follower)"
@@ -210,7 +237,7 @@ def parse() -> argparse.Namespace:
 def main() -> int:
     """Measure and print the results, even if interrupted; return the exit code."""
     arguments = parse()
-    if "etcd" in arguments.contenders:
+    if ON_ETCD.intersection(arguments.contenders):
         find_etcd()
     bench = Bench(arguments)
     try:

@@ -2,7 +2,7 @@
 
 // The Go program; running.py has its protocol. It is built with on_gorilla.go or on_etcd.go.
 //
-//	load CALLERS LOCK PORT...
+//	load CALLERS LOCK WAIT PORT...
 package main
 
 import (
@@ -80,9 +80,10 @@ func run(callers []cycle, length time.Duration, isExclusive bool) report {
 
 func main() {
 	count, lock := must(strconv.Atoi(os.Args[1])), os.Args[2]
+	wait := must(time.ParseDuration(os.Args[3] + "s"))
 	var clients []func(name string) cycle
-	for _, port := range os.Args[3:] {
-		clients = append(clients, connect("127.0.0.1:"+port))
+	for _, port := range os.Args[4:] {
+		clients = append(clients, connect("127.0.0.1:"+port, wait))
 	}
 	var callers []cycle
 	for i := range count {

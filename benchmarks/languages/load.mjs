@@ -1,16 +1,20 @@
-// The JavaScript program; running.py has its protocol. LIBRARY is etcd3, or the path of a gorilla.mjs.
+// The JavaScript program; running.py has its protocol. LIBRARY is etcd, etcd-lock, or the path of a gorilla.mjs.
 //
-//   node load.mjs LIBRARY CALLERS LOCK PORT...
+//   node load.mjs LIBRARY CALLERS LOCK WAIT PORT...
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { setImmediate } from "node:timers/promises";
+import { promisify } from "node:util";
 
-const [library, count, lock, ...ports] = process.argv.slice(2);
+const [library, count, lock, wait, ...ports] = process.argv.slice(2);
 const isContended = !lock.includes("#");
+// Outlasts a row, so that the leases for etcd's Lock call cost no renewals.
+const LEASE_S = 3600;
+let lastLeaseId = 0;
 
 async function connectToGorilla(port) {
   const gorilla = new (await import(library)).Gorilla(`http://127.0.0.1:${port}`);
-  const options = isContended ? { wait: 60 } : {};
+  const options = Number(wait) ? { wait: Number(wait) } : {};
   return (name, work) => gorilla.withLock(name, options, work);
 }
 
@@ -23,6 +27,43 @@ function connectToEtcd(port) {
     const campaign = await client.election(name).campaign("").wait();
     await work();
     await campaign.resign();
+  };
+}
+
+function encodeVarint(number) {
+  return number < 128 ? [number] : [(number & 127) | 128, ...encodeVarint(number >> 7)];
+}
+
+// Returns a protobuf message whose fields, numbers or strings, are numbered from 1.
+function encodeMessage(...fields) {
+  const bytes = [];
+  for (const [index, value] of fields.entries()) {
+    const tag = (index + 1) << 3;
+    if (typeof value === "number") bytes.push(tag, ...encodeVarint(value));
+    else bytes.push(tag | 2, ...encodeVarint(Buffer.byteLength(value)), ...Buffer.from(value));
+  }
+  return Buffer.from(bytes);
+}
+
+// Uses the Lock and Unlock calls of etcd's servers, for which etcd3 has no methods.
+function connectToLockCalls(port) {
+  const grpc = createRequire(import.meta.url)("@grpc/grpc-js");
+  const client = new grpc.Client(`127.0.0.1:${port}`, grpc.credentials.createInsecure());
+  const request = promisify(client.makeUnaryRequest).bind(client);
+  const keepBytes = (bytes) => bytes;
+  const call = (method, ...fields) => request(method, keepBytes, keepBytes, encodeMessage(...fields));
+  // Each caller has its own lock, and keeps one lease for all its cycles.
+  const leases = new Map();
+  return async (name, work) => {
+    if (!leases.has(name)) {
+      leases.set(name, ++lastLeaseId);
+      await call("/etcdserverpb.Lease/LeaseGrant", LEASE_S, leases.get(name));
+    }
+    const key = `${name}/${leases.get(name).toString(16)}`;
+    const granted = await call("/v3lockpb.Lock/Lock", name, leases.get(name));
+    if (!granted.includes(key)) throw new Error("the lock was granted under another key");
+    await work();
+    await call("/v3lockpb.Lock/Unlock", key);
   };
 }
 
@@ -54,7 +95,8 @@ async function run(clients, seconds, isExclusive) {
   return { ...report, processor_s: (user + system) / 1e6 };
 }
 
-const clients = await Promise.all(ports.map(library === "etcd3" ? connectToEtcd : connectToGorilla));
+const connect = { etcd: connectToEtcd, "etcd-lock": connectToLockCalls }[library] ?? connectToGorilla;
+const clients = await Promise.all(ports.map(connect));
 for await (const line of createInterface({ input: process.stdin })) {
   const [seconds, check] = line.split(" ");
   console.log(JSON.stringify(await run(clients, Number(seconds), check === "exclusive")));

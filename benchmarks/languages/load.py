@@ -1,17 +1,21 @@
 """The Python program, with threads or with asyncio; running.py has its protocol.
 
-load.py threads|asyncio gorilla|etcd CALLERS LOCK PORT...
+load.py threads|asyncio gorilla|etcd|etcd-lock CALLERS LOCK WAIT PORT...
 """
 # ruff: noqa: PLC0415  only one of the clients is installed where this runs
 
 import asyncio
 import contextlib
+import itertools
 import json
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 WAIT_S = 60
+LEASE_S = 3600
+"""Outlasts a row, so that the leases for etcd's Lock call cost no renewals."""
+LEASE_IDS = itertools.count(1)
 
 
 class Run:
@@ -72,11 +76,11 @@ class Run:
         print(json.dumps(report), flush=True)
 
 
-def connect_to_gorilla(style, port, is_contended):
+def connect_to_gorilla(style, port, wait_s):
     from gorilla.client import AsyncClient, Client
 
     client = (AsyncClient if style == "asyncio" else Client)(f"http://127.0.0.1:{port}")
-    options = {"wait": WAIT_S} if is_contended else {}
+    options = {"wait": wait_s} if wait_s else {}
     return lambda name: client.lock(name, timeout=30, **options)
 
 
@@ -115,10 +119,71 @@ def connect_to_aetcd(port):
     return hold
 
 
-def make_callers(style, service, count, lock, *ports):
+def encode_varint(number):
+    rest, low = divmod(number, 128)
+    return bytes([low | 128]) + encode_varint(rest) if rest else bytes([low])
+
+
+def encode_message(*fields):
+    """Return a protobuf message whose fields, numbers or bytes, are numbered from 1."""
+    message = b""
+    for number, value in enumerate(fields, 1):
+        if isinstance(value, int):
+            message += bytes([number << 3]) + encode_varint(value)
+        else:
+            message += bytes([number << 3 | 2]) + encode_varint(len(value)) + value
+    return message
+
+
+class LockCalls:
+    """The Lock and Unlock calls of etcd's servers, for which its Python clients have no methods."""
+
+    def __init__(self, channel):
+        self.grant_lease = channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
+        self.lock = channel.unary_unary("/v3lockpb.Lock/Lock")
+        self.unlock = channel.unary_unary("/v3lockpb.Lock/Unlock")
+        self.leases = {}
+        """Each caller has its own lock, and keeps one lease for all its cycles."""
+
+    @contextlib.contextmanager
+    def hold(self, name):
+        if name not in self.leases:
+            self.leases[name] = next(LEASE_IDS)
+            self.grant_lease(encode_message(LEASE_S, self.leases[name]))
+        granted = self.lock(encode_message(name.encode(), self.leases[name]), timeout=WAIT_S)
+        yield
+        self.unlock(self.encode_unlock(name, granted))
+
+    @contextlib.asynccontextmanager
+    async def hold_async(self, name):
+        if name not in self.leases:
+            self.leases[name] = next(LEASE_IDS)
+            await self.grant_lease(encode_message(LEASE_S, self.leases[name]))
+        granted = await self.lock(encode_message(name.encode(), self.leases[name]), timeout=WAIT_S)
+        yield
+        await self.unlock(self.encode_unlock(name, granted))
+
+    def encode_unlock(self, name, granted):
+        key = f"{name}/{self.leases[name]:x}".encode()
+        if not granted.endswith(key):
+            raise RuntimeError("the lock was granted under another key")
+        return encode_message(key)
+
+
+def connect_to_lock_calls(style, port):
+    import grpc
+
+    if style == "asyncio":
+        return LockCalls(grpc.aio.insecure_channel(f"127.0.0.1:{port}")).hold_async
+    return LockCalls(grpc.insecure_channel(f"127.0.0.1:{port}")).hold
+
+
+def make_callers(style, service, count, lock, wait_s, *ports):
     """Return each caller's function for taking a lock, and the name of its lock."""
     if service == "gorilla":
-        clients = [connect_to_gorilla(style, port, "#" not in lock) for port in ports]
+        clients = [connect_to_gorilla(style, port, int(wait_s)) for port in ports]
+    elif service == "etcd-lock":
+        clients = [connect_to_lock_calls(style, port) for port in ports]
     else:
         connect = connect_to_aetcd if style == "asyncio" else connect_to_etcd3
         clients = [connect(int(port)) for port in ports]

@@ -8,10 +8,12 @@ from dataclasses import dataclass
 from operator import attrgetter
 
 from benchmarks.languages.running import LANGUAGES, Printed
-from benchmarks.peers.report import MISSING, TITLES, cell_text, markdown_table
+from benchmarks.peers import report as peers
+from benchmarks.peers.report import MISSING, cell_text, markdown_table
 from benchmarks.peers.results import Load
 
-CONTENDERS = ("gorilla", "etcd", "before")
+CONTENDERS = ("gorilla", "etcd", "etcd-lock", "before")
+TITLES = {**peers.TITLES, "etcd-lock": "etcd's Lock"}
 RAMP_S = 0.25
 """The callers start in step, so the cycles that end this early count only for processor time."""
 BUSY_CORES = 0.25
@@ -93,7 +95,10 @@ def compared(figure: str, form: str) -> list[Column]:
 
         return f"÷ {TITLES[name]}", cell
 
-    return [values("gorilla"), values("etcd"), ratios("etcd"), values("before"), ratios("before")]
+    columns = [values("gorilla")]
+    for name in CONTENDERS[1:]:
+        columns += [values(name), ratios(name)]
+    return columns
 
 
 def parts_column(name: str) -> Column:

@@ -1,10 +1,11 @@
 """Builds and runs the programs.
 
-A program gets the number of callers, the name of their lock, and a port for each of its clients,
-which the callers take in turn. A ``#`` in the name stands for the caller's number; without one, the
-callers wait for the lock. Each line of its input, ``SECONDS exclusive|concurrent``, starts a run,
-after which it prints a :class:`Printed` as a line of JSON. In an exclusive run, each holder lets
-the other callers run once, and counts an overlap if it was not alone.
+A program gets the number of callers, the name of their lock, the seconds that Gorilla's calls may
+wait (0 for the client's default), and a port for each of its clients, which the callers take in
+turn. A ``#`` in the name stands for the caller's number; without one, the callers share the lock.
+Each line of its input, ``SECONDS exclusive|concurrent``, starts a run, after which it prints a
+:class:`Printed` as a line of JSON. In an exclusive run, each holder lets the other callers run
+once, and counts an overlap if it was not alone.
 """
 
 import contextlib
@@ -77,18 +78,23 @@ def gorilla_command(
 
 
 def etcd_command(language: str, directory: Path) -> Command:
-    """Prepare a program that uses etcd's client; ``directory`` is for its build."""
-    if language == "go":
-        require("go")
-        variables = go.settings(is_optimised=True)
-        variables |= {"GO111MODULE": "off", "GOPATH": str(etcd_clients.go_packages())}
-        go.run("build", "-o", directory / "load", "load.go", "on_etcd.go", cwd=HERE, env=variables)
-        return Command([directory / "load"], {})
+    """Prepare a program that uses the lock of etcd's client; ``directory`` is for its build."""
+    if language != "go":
+        return etcd_script_command(language, "etcd")
+    require("go")
+    variables = go.settings(is_optimised=True)
+    variables |= {"GO111MODULE": "off", "GOPATH": str(etcd_clients.go_packages())}
+    go.run("build", "-o", directory / "load", "load.go", "on_etcd.go", cwd=HERE, env=variables)
+    return Command([directory / "load"], {})
+
+
+def etcd_script_command(language: str, contender: str) -> Command:
+    """Prepare a program in Python or JavaScript, for the contender ``etcd`` or ``etcd-lock``."""
     if language == "javascript":
-        words = [require("node"), HERE / "load.mjs", "etcd3"]
+        words = [require("node"), HERE / "load.mjs", contender]
         return Command(words, {"NODE_PATH": str(etcd_clients.javascript_packages())})
     # -S hides the environment's own packages, which include another protobuf.
-    words = [sys.executable, "-S", HERE / "load.py", language, "etcd"]
+    words = [sys.executable, "-S", HERE / "load.py", language, contender]
     return Command(words, {"PYTHONPATH": str(etcd_clients.python_packages())})
 
 
@@ -113,9 +119,11 @@ class Program:
 
 
 @contextlib.contextmanager
-def started(command: Command, callers: int, lock: str, ports: Sequence[int]) -> Iterator[Program]:
+def started(
+    command: Command, callers: int, lock: str, ports: Sequence[int], *, wait_s: int = 0
+) -> Iterator[Program]:
     """Run a program until the block ends. It gets none of the user's settings or proxies."""
-    words = list(map(str, [*command.words, callers, lock, *ports]))
+    words = list(map(str, [*command.words, callers, lock, wait_s, *ports]))
     environment = {"PATH": search_path(), **command.variables}
     with contextlib.ExitStack() as stack:
         with defer_interrupts():

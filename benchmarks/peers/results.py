@@ -6,7 +6,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-Kind = Literal["own", "one-lock", "zones"]
+Kind = Literal["own", "waiting", "one-lock", "zones"]
+WAIT_S = 60
 
 
 class Load(NamedTuple):
@@ -18,6 +19,8 @@ class Load(NamedTuple):
 
     @property
     def label(self) -> str:
+        if self.kind == "waiting":
+            return f"{self.clients}, wait={WAIT_S}"
         if self.kind == "zones":
             return f"{self.clients}, nodes {self.delay_ms:g} ms apart"
         return f"{self.clients} on one lock" if self.kind == "one-lock" else str(self.clients)

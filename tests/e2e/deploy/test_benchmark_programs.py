@@ -3,7 +3,7 @@
 import pytest
 
 from benchmarks.languages import etcd_clients, running
-from benchmarks.languages.__main__ import Bench
+from benchmarks.languages.__main__ import Bench, parse
 from benchmarks.languages.report import Run, markdown
 from benchmarks.languages.running import Printed, gorilla_command, started
 from benchmarks.peers.results import Load
@@ -51,7 +51,7 @@ def run_until(program, is_enough):
 
 
 def test_callers_of_one_lock_complete_cycles_without_failures_or_overlaps(command, ports):
-    with started(command, 4, "one", ports) as program:
+    with started(command, 4, "one", ports, wait_s=60) as program:
         printed = run_until(program, lambda one: len(one.cycles) >= 4 or one.failures)
 
     assert (printed.failures, printed.failure, printed.overlaps) == (0, "", 0)
@@ -94,6 +94,14 @@ def test_tables_have_medians_and_the_ratios_within_each_round():
     assert (costs[0], costs[-1]) == ("400 (400 to 400)", "100 + 300")
     assert "- Failed cycles: 3 of etcd (Go, 16 on one lock; the last: refused)." in lines
     assert lines[-1].endswith("(busy: the figures say less).")
+
+
+def test_rows_with_calls_that_may_wait_come_first(monkeypatch):
+    monkeypatch.setattr("sys.argv", ["languages", "--loads", "own,waiting", "--callers", "64"])
+
+    rows = [(language, load.label) for language, load in Bench(parse()).list_rows()]
+
+    assert rows == [(name, label) for label in ("64, wait=60", "64") for name in running.LANGUAGES]
 
 
 def test_an_overlap_ends_the_benchmark_even_during_the_warm_up():
