@@ -306,7 +306,7 @@ def test_restoring_an_old_database_dump_twice_never_repeats_a_fencing_token(site
     site.operator["PATH"] = f"{BIN}:{programs}:{os.environ['PATH']}"
     if not shutil.which("pg_dump", path=site.operator["PATH"]):
         lacks("pg_dump", "install PostgreSQL's client programs")
-    dump, load = commands_under("When the database is lost too")
+    dump, load, *_ = commands_under("When the database is lost too")
     leaver = secret_in(site.do("gorilla token create leaver --may lock"))
     site.do(PAYROLL)
     site.do("gorilla snapshot create")
