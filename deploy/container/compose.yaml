@@ -1,8 +1,8 @@
 # Three nodes on one machine, in containers; docs/operations/containers.md explains them. In the top
 # directory of the source tree, run:
 #
-#     mkdir -m 0700 deploy/container/secrets
-#     openssl rand -hex 32 > deploy/container/secrets/cluster
+#     mkdir -m 0700 deploy/container/secrets &&
+#         openssl rand -hex 32 > deploy/container/secrets/cluster
 #     docker compose -f deploy/container/compose.yaml up --wait
 #
 # The nodes are then at http://127.0.0.1:4000, :4001 and :4002.

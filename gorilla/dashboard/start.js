@@ -1,5 +1,5 @@
 const crontabExample = () => [
-  command("0 3 * * * /usr/local/bin/gorilla cron db/backup --description 'Dump of the shop' -c 'pg_dump shop > /backups/shop.sql'"),
+  command("0 3 * * * /usr/local/bin/gorilla cron db/backup --description 'Dump of the shop' -c 'pg_dump shop > /backups/shop.new && mv /backups/shop.new /backups/shop.sql'"),
   remark("Cron has a short PATH, so write the full path that ", element("code", "", "command -v gorilla"), " prints. ", element("code", "", "gorilla crontab install"), " converts an existing crontab."),
 ];
 

@@ -80,8 +80,8 @@ class _CronCommand(CommandWithProgram):
     "cron",
     cls=_CronCommand,
     examples=[
-        "gorilla cron db/backup --description 'Dump of the shop' -c 'pg_dump shop > shop.sql'",
-        "gorilla cron db/backup -- bash -o pipefail -c 'pg_dump shop | gzip > shop.sql.gz'",
+        "gorilla cron db/backup --description 'Dump of the shop' -c /srv/backup.sh",
+        "gorilla cron db/dump -- bash -o pipefail -c 'pg_dump | gzip > new.gz && mv new.gz db.gz'",
         "gorilla cron shop/invoices --log invoices.log -- ./send-invoices",
         "gorilla cron mail/digest --attempts 1 --max-runtime 2h -- ./send-digest",
         "gorilla cron db/vacuum --schedule @daily --grace 20h -- vacuumdb --all",

@@ -87,8 +87,19 @@ def test_the_documented_steps_make_a_ca_pass_strict_checks_without_reissuing_cer
     assert warnings_in(non_strict_ca) == []
 
 
+def test_repeating_the_commands_for_another_node_leaves_the_ca(tmp_path):
+    follow_page(tmp_path, "Certificates of nodes")
+    key = (tmp_path / "ca.key").read_text()
+
+    follow_page(tmp_path, "Certificates of nodes", "n1", "n2")
+
+    assert (tmp_path / "ca.key").read_text() == key
+    assert is_strictly_valid(tmp_path)
+
+
 def test_unused_older_ca_with_the_same_name_causes_no_warning(non_strict_ca):
     earlier = (non_strict_ca / "ca.pem").read_text()
+    (non_strict_ca / "ca.key").unlink()
     follow_page(non_strict_ca, "Certificates of nodes")
     (non_strict_ca / "both.pem").write_text(earlier + (non_strict_ca / "ca.pem").read_text())
 
