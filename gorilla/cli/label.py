@@ -16,7 +16,8 @@ from gorilla.cli.terminal.tables import Cell, Column, NameValueList, StyledText,
 from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client.errors import RequestRefused
 from gorilla.text.shell import format_command, shell_join
-from gorilla.wire.results import RunBody, RunsBody
+from gorilla.wire.bodies import RunBody
+from gorilla.wire.results import RunsBody
 from gorilla.wire.schedules import format_due_time
 from gorilla.wire.times import LAST_WALL_MS
 
