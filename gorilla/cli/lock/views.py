@@ -364,7 +364,7 @@ def format_lock_state(body: LockStateBody, job: JobBody | None = None) -> tuple[
         )
     ]
     if body.holders:
-        views.append(_build_holders_table(body.holders))
+        views.append(_build_holders_table(body))
     if body.waiters:
         views.append(_build_waiters_table(body.waiters))
     if more := unset_to_none(body.more_waiters):
@@ -414,7 +414,8 @@ def _format_occupancy(body: LockStateBody) -> Cell:
     return f"held by {count} of {body.limit}" if body.limit > 1 else "held"
 
 
-def _build_holders_table(holders: Sequence[HeldLockBody]) -> Table:
+def _build_holders_table(body: LockStateBody) -> Table:
+    limit_in_force = body.limit_in_force.limit if body.limit_in_force else body.limit
     columns = (
         Column("HOLDER", flexible=True),
         Column("FENCING", right=True),
@@ -432,9 +433,9 @@ def _build_holders_table(holders: Sequence[HeldLockBody]) -> Table:
                 format_duration(hold_duration_s(holder)),
                 format_time_left(holder.timeout),
                 format_timestamp(holder.expire_at),
-                _format_holder_note(holder, of_holder=True),
+                _format_holder_note(holder, has_limit=holder.limit != limit_in_force),
             ]
-            for holder in holders
+            for holder in body.holders
         ],
     )
 
@@ -479,7 +480,13 @@ def _format_waiter_note(waiter: WaiterBody) -> str:
     return join_nonempty(parts)
 
 
-def _format_holder_note(lock: HeldLockBody, *, of_holder: bool = False) -> Cell:
+def _format_limit(requested: int, lock: HeldLockBody) -> str:
+    if lock.limit_in_force and lock.limit_in_force.limit != requested:
+        return f"limit {lock.limit_in_force.limit} (requested: {requested})"
+    return f"limit {requested}"
+
+
+def _format_holder_note(lock: HeldLockBody, *, has_limit: bool = True) -> Cell:
     holders, limit, request = (
         unset_to_none(lock.holders),
         unset_to_none(lock.limit),
@@ -487,7 +494,7 @@ def _format_holder_note(lock: HeldLockBody, *, of_holder: bool = False) -> Cell:
     )
     parts = [
         "shared" if unset_to_none(lock.mode) == SHARED else "",
-        f"limit {limit}" if limit and not of_holder else "",
+        _format_limit(limit, lock) if limit and has_limit else "",
         f"{holders} hold it" if holders else "",
         f"session {lock.session}" if unset_to_none(lock.session) else "",
         unset_to_none(lock.reason) or "",

@@ -240,6 +240,8 @@ def _regrant_own_leases(state: WorkingState, request: Waiter) -> UnreplayedOutco
     )
     if refusal is not None:
         return refusal
+    if request.slots > EXCLUSIVE:
+        held_leases = [_adopt_requested_limit(state, lease, request) for lease in held_leases]
     leases = tuple(
         _mark_lease_known_to_holder(state, _extend_if_shorter(state, lease, request.ttl_ms))
         for lease in held_leases
@@ -248,6 +250,18 @@ def _regrant_own_leases(state: WorkingState, request: Waiter) -> UnreplayedOutco
     if request.is_group:
         return GrantedAll(leases, left_ms, is_new=False)
     return Granted(leases[0], left_ms, is_new=False)
+
+
+def _adopt_requested_limit(state: WorkingState, lease: Lease, request: Waiter) -> Lease:
+    """Give a lease the limit of its restarted holder, while a policy makes that limit harmless.
+
+    Otherwise the old limit would be in force again when the policy is dropped.
+    """
+    if lease.slots == request.slots or not state.capacity(lease.lock).policy_limit:
+        return lease
+    adopted = replace(lease, slots=request.slots)
+    state.replace_lease(lease, adopted)
+    return adopted
 
 
 def _reuse_policy_refusal(
@@ -441,10 +455,7 @@ def _take_over_wait(state: WorkingState, wait: Waiter, request: Waiter) -> Unrep
 def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedRefusal | None:
     """Return the refusal for a new request that is blocked at ``lock``, or None."""
     if state.is_cooling_down(lock):
-        until_ms, delay = state.cooling_until_ms(lock), state.delays.get(lock)
-        if delay is not None and delay[1] == until_ms:
-            return InLockDelay(lock, until_ms - state.now_ms, delay[2])
-        return CoolingDown(lock, until_ms - state.now_ms)
+        return _cooling_refusal(state, lock)
     holders, capacity = state.records.holders(lock), state.capacity(lock)
     before = len(holders)
     most = min(capacity.allowed_by_holders(holders), capacity.allowed_by(request.slots))
@@ -453,15 +464,23 @@ def _find_obstacle(state: WorkingState, request: Waiter, lock: str) -> _BlockedR
         return held_refusal(state, first, lock if request.is_group or request.is_any else "")
     ahead = ""
     for waiter in state.waiters.queue(lock).values():
-        if waiter.competes_for(lock):
-            ahead = ahead or waiter.holder
-            before += 1
-            # Only the caller's own wait, which a grant replaces, can be in another mode.
-            if not (request.slots > EXCLUSIVE and waiter.slots == EXCLUSIVE):
-                most = min(most, capacity.allowed_by(waiter.slots))
-            if before >= most:
-                return ReservedForWaiter(lock, owner_of(ahead))
+        if not waiter.competes_for(lock):
+            continue
+        ahead, before = ahead or waiter.holder, before + 1
+        # Only the caller's own wait, which a grant replaces, can be in another mode.
+        is_in_other_mode = request.slots > EXCLUSIVE and waiter.slots == EXCLUSIVE
+        if not is_in_other_mode:
+            most = min(most, capacity.allowed_by(waiter.slots))
+        if before >= most:
+            return ReservedForWaiter(lock, owner_of(ahead))
     return None
+
+
+def _cooling_refusal(state: WorkingState, lock: str) -> InLockDelay | CoolingDown:
+    until_ms, delay = state.cooling_until_ms(lock), state.delays.get(lock)
+    if delay is not None and delay[1] == until_ms:
+        return InLockDelay(lock, until_ms - state.now_ms, delay[2])
+    return CoolingDown(lock, until_ms - state.now_ms)
 
 
 def _queue_request(state: WorkingState, request: Waiter) -> UnreplayedOutcome:

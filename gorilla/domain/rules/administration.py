@@ -15,6 +15,7 @@ from gorilla.domain.access import (
     RotateAccessToken,
 )
 from gorilla.domain.commands import (
+    EXCLUSIVE,
     DropPolicy,
     Policy,
     RecordMembers,
@@ -61,7 +62,8 @@ def _replace_policy(state: WorkingState, prefix: str, policy: Policy | None) -> 
     old_gap_ms, old_capacity = gaps.gap_length_ms(state, prefix), state.capacity(prefix)
     state.set_policy(policy, prefix)
     gaps.apply_policy_change(state, prefix, old_gap_ms)
-    if state.cluster_version >= POLICY_LIMITS_LEVEL and state.capacity(prefix) != old_capacity:
+    may_block_more = state.capacity(prefix).may_be_lower_than(old_capacity)
+    if may_block_more and state.cluster_version >= POLICY_LIMITS_LEVEL:
         _end_deadlocked_waits(state, prefix)
 
 
@@ -70,10 +72,12 @@ def _end_deadlocked_waits(state: WorkingState, prefix: str) -> None:
 
     Their callers try again, and are then refused like any request that would close a cycle.
     """
+    # No capacity affects an exclusive wait, so each new cycle has a shared or counted one.
+    waits = [wait for wait in state.waiters.prefix_waits(prefix) if wait.slots != EXCLUSIVE]
     with suppress(SearchTooLargeError):
-        for lock in state.waiters.queued_locks(prefix):
-            while waiter := state.wait_for_graph.find_wait_deadlocked_by_capacity(lock):
-                state.end_wait(waiter, WaitEndReason.REFUSED)
+        while (wait := state.wait_for_graph.find_newest_wait_in_cycle(waits)) is not None:
+            state.end_wait(wait, WaitEndReason.REFUSED)
+            waits.remove(wait)
 
 
 def record_members(state: WorkingState, command: RecordMembers) -> UnreplayedOutcome:

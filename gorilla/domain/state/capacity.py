@@ -27,6 +27,14 @@ class Capacity(msgspec.Struct, frozen=True, gc=False):
     policy_limit: int = 0
     """The limit that replaces those of counted requests, or 0 if the policy sets none."""
 
+    def may_be_lower_than(self, other: "Capacity") -> bool:
+        """Return whether a request can allow fewer holders than it does with ``other``."""
+        if self.holders_max < other.holders_max:
+            return True
+        if self.policy_limit and other.policy_limit:
+            return self.policy_limit < other.policy_limit
+        return self.policy_limit != other.policy_limit
+
     def allowed_by(self, slots: int) -> int:
         """Return the number of holders that a request with ``slots`` allows."""
         if slots == EXCLUSIVE:

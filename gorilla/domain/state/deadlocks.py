@@ -83,8 +83,10 @@ class WaitGraph(msgspec.Struct, frozen=True):
         """
         return _DeadlockSearch(self, steps).find_deadlock_cycle(party)
 
-    def find_wait_deadlocked_by_capacity(self, lock: str, steps: StepBudget) -> Waiter | None:
-        """Return the newest shared or counted wait for ``lock`` that is part of a cycle, or None.
+    def find_newest_wait_in_cycle(
+        self, waits: Sequence[Waiter], steps: StepBudget
+    ) -> Waiter | None:
+        """Return the last of ``waits``, which are in ticket order, that is part of a deadlock.
 
         A new wait is refused if it would close a cycle, but a policy that lowers the capacity of a
         lock can close one among existing waits.
@@ -93,7 +95,7 @@ class WaitGraph(msgspec.Struct, frozen=True):
             SearchTooLargeError: The step budget is exhausted.
 
         """
-        return _DeadlockSearch(self, steps).find_wait_deadlocked_by_capacity(lock)
+        return _DeadlockSearch(self, steps).find_newest_wait_in_cycle(waits)
 
 
 _DeadlockedNode = Party | int
@@ -121,25 +123,43 @@ class _DeadlockSearch:
         stuck = self._find_stuck_parties(self._collect_reachable(start))
         return self._shortest_cycle(self._waits[start][-1], stuck) if start in stuck else None
 
-    def find_wait_deadlocked_by_capacity(self, lock: str) -> Waiter | None:
-        queue = self._graph.waiters.queue(lock)
-        self._step(len(queue))
-        candidates = [waiter for waiter in queue.values() if waiter.slots != EXCLUSIVE]
-        if not candidates:
-            return None
-        # All waiters of a lock are reachable from any of them.
-        stuck = self._find_stuck_parties(self._collect_reachable(candidates[-1].party))
-        for waiter in reversed(candidates):
+    def find_newest_wait_in_cycle(self, waits: Sequence[Waiter]) -> Waiter | None:
+        self._step(len(waits))
+        stuck = self._find_stuck_parties(self._collect_reachable(*(wait.party for wait in waits)))
+        stuck_waits = [wait for wait in waits if self._missing[wait.ticket]]
+        for wait in reversed(self._find_waits_that_may_be_in_cycle(stuck_waits, stuck)):
             self._looked.clear()
-            if self._missing[waiter.ticket] and self._shortest_cycle(waiter, stuck) is not None:
-                return waiter
+            if self._shortest_cycle(wait, stuck) is not None:
+                return wait
         return None
 
-    def _collect_reachable(self, start: Party) -> dict[str, None]:
-        """Collect all parties that ``start`` waits for, directly or not; return their locks."""
+    def _find_waits_that_may_be_in_cycle(
+        self, waits: Sequence[Waiter], stuck: Mapping[Party, None]
+    ) -> list[Waiter]:
+        """Return the waits to which a path leads from themselves or from an older one of ``waits``.
+
+        This takes one pass, and spares the waiters that are only queued behind a cycle a search
+        each.
+        """
+        reached: set[_DeadlockedNode] = set()
+        suspects = []
+        for wait in waits:
+            unseen = [[wait]]
+            while unseen:
+                for blocker, _ in self._stuck_blockers(unseen.pop(), stuck):
+                    if blocker not in reached:
+                        reached.add(blocker)
+                        unseen.append(self._get_node_waits(blocker))
+            if wait.party in reached or wait.ticket in reached:
+                suspects.append(wait)
+        return suspects
+
+    def _collect_reachable(self, *starts: Party) -> dict[str, None]:
+        """Collect all parties that ``starts`` wait for, directly or not; return their locks."""
         locks: dict[str, None] = {}
-        unseen = deque([start])
-        self._waits[start] = self._graph.waiters.party_waits(start)
+        unseen = deque(dict.fromkeys(starts))
+        for start in unseen:
+            self._waits[start] = self._graph.waiters.party_waits(start)
         while unseen:
             for waiter in self._waits[unseen.popleft()]:
                 for lock in waiter.locks:

@@ -199,9 +199,9 @@ class WaitForGraph:
         finally:
             self._steps.left -= granted - max(0, steps.left)
 
-    def find_wait_deadlocked_by_capacity(self, lock: str) -> Waiter | None:
-        """Run :meth:`WaitGraph.find_wait_deadlocked_by_capacity` within the entry's budget."""
-        return self._graph.find_wait_deadlocked_by_capacity(lock, self._steps)
+    def find_newest_wait_in_cycle(self, waits: Sequence[Waiter]) -> Waiter | None:
+        """Run :meth:`WaitGraph.find_newest_wait_in_cycle` within the entry's remaining steps."""
+        return self._graph.find_newest_wait_in_cycle(waits, self._steps)
 
     def add_waiter(self, waiter: Waiter, edges_ahead: Sequence[Edge]) -> None:
         """Add the edges of ``waiter``, now queued behind the parties in ``edges_ahead``."""

@@ -176,6 +176,13 @@ class WaitQueues:
         """Return the locks with waiters whose names start with ``prefix``, in order."""
         return sorted(lock for lock in self.queues if lock.startswith(prefix))
 
+    def prefix_waits(self, prefix: str) -> list[Waiter]:
+        """Return the waits for any lock whose name starts with ``prefix``, in ticket order."""
+        tickets: set[int] = set()
+        for lock in self.queued_locks(prefix):
+            tickets.update(self.queues[lock])
+        return [self._waiters[ticket] for ticket in sorted(tickets)]
+
     def party_waits(self, party: Party) -> list[Waiter]:
         """Return the waits of ``party``, in ticket order."""
         return list(self.iter_party_waits(party))

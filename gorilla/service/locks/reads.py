@@ -350,7 +350,7 @@ class WaitTimeEstimator:
         if not known:
             return None
         typical_ms = median(known)
-        slots = max(1, *(holder.slots for holder in explanation.holders), 1)
+        slots = 1 if explanation.limit is None else explanation.limit.holders
         left: list[float] = []
         for holder in explanation.holders:
             longer = [held_ms for held_ms in known if held_ms > holder.held_ms]
@@ -358,7 +358,8 @@ class WaitTimeEstimator:
                 # This hold has already lasted longer than all recorded ones.
                 return None
             left.append(min(holder.remaining_ms, median(longer) - holder.held_ms))
-        wait_ms = (min(left) if slots > 1 else max(left)) if left else 0
+        is_one_release_enough = slots > 1 and explanation.others <= slots
+        wait_ms = min(left, default=0) if is_one_release_enough else max(left, default=0)
         queue_ms = typical_ms * explanation.ahead / slots / explanation.choices
         if explanation.position and explanation.choices > 1:
             return round(wait_ms / explanation.choices + queue_ms)

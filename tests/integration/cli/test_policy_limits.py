@@ -25,7 +25,9 @@ def test_a_refused_limit_names_the_policy_that_lets_old_and_new_workers_run(shel
     assert ("limit 3" in made.out, made.err) == (True, "")
     assert [acquire(shell, owner, limit).code for owner, limit in (("new", 3), ("b", 2))] == [0, 0]
     assert "The policy for 'pool/' sets its limit to 3." in explain(shell)
-    assert "held by 3 of 3" in shell.done("lock", "show", "pool/a")
+    shown = shell.done("lock", "show", "pool/a")
+    assert ("held by 3 of 3" in shown, shown.count("limit 2")) == (True, 2)
+    assert "limit 3 (requested: 2)" in shell.done("lock", "list")
     state, listed = shell.json("lock", "show", "pool/a"), shell.json("lock", "list")[0]
     assert [holder["limit"] for holder in state["holders"]] == [2, 3, 2]
     assert state["limitInForce"] == listed["limitInForce"] == {"limit": 3, "policy": "pool/"}

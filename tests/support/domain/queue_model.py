@@ -128,13 +128,16 @@ class Model(Rules):
         own = [hold for lock in locks for hold in self.on(lock) if hold.party == asked.party]
         if own:
             return self.repeat_request(asked, own)
-        for lock in locks:
+        refused = self.mismatch(asked)
+        return (refused, ()) if refused else self.serve(asked, wait_ms)
+
+    def mismatch(self, asked: Wait) -> Answer | None:
+        for lock in asked.locks:
             others = [*self.on(lock), *(w for w in self.queue(lock) if w.party != asked.party)]
-            if others and max(others[0].slots, 1) != max(asked.slots, 1):
-                if self.accepts(asked.slots, others[0].slots, lock):
-                    continue
-                return answer("HoldMismatch", lock, "slots", others[0].slots), ()
-        return self.serve(asked, wait_ms)
+            used = others[0].slots if others else asked.slots
+            if max(used, 1) != max(asked.slots, 1) and not self.accepts(asked.slots, used, lock):
+                return answer("HoldMismatch", lock, "slots", used)
+        return None
 
     def forbidden(self, asked: Wait) -> Answer | None:
         for lock in asked.locks:
@@ -155,11 +158,8 @@ class Model(Rules):
             if not self.policy(hold.lock).reuse and hold.holder == owner(hold.holder):
                 named = hold.lock if asked.is_group else ""
                 return answer("Held", hold.holder, hold.token, named, left=self.left(hold)), ()
-        for hold in own:
-            if hold.slots != asked.slots and not self.accepts(asked.slots, hold.slots, hold.lock):
-                changes = {(0, 1): "upgrade", (1, 0): "downgrade"}
-                why = changes.get((hold.slots, asked.slots), "slots")
-                return answer("HoldMismatch", hold.lock, why, hold.slots), ()
+        if refused := self.own_mismatch(asked, own):
+            return refused, ()
         if len(own) < len(asked.locks):
             return answer("HoldMismatch", own[0].lock, "partly_held", own[0].slots), ()
         group = [hold for hold in self.holds if hold.group and hold.group == own[0].group]
@@ -167,8 +167,18 @@ class Model(Rules):
             return answer("HoldMismatch", own[0].lock, "held_apart", own[0].slots), ()
         for hold in own:
             self.lengthen(hold, asked.ttl_ms)
+            if self.policy(hold.lock).limit:
+                hold.slots = asked.slots
             hold.is_known = True
         return self.granted(asked, own, is_new=False)
+
+    def own_mismatch(self, asked: Wait, own: list[Hold]) -> Answer | None:
+        for hold in own:
+            if hold.slots != asked.slots and not self.accepts(asked.slots, hold.slots, hold.lock):
+                changes = {(0, 1): "upgrade", (1, 0): "downgrade"}
+                why = changes.get((hold.slots, asked.slots), "slots")
+                return answer("HoldMismatch", hold.lock, why, hold.slots)
+        return None
 
     def granted(self, asked: Wait, holds: list[Hold], is_new: bool) -> Given:
         of = tuple((hold.lock, hold.secret) for hold in holds)

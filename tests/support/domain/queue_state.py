@@ -263,11 +263,13 @@ class State:
         self.turns.append((wait.origin, wait.ticket, wait.secret, why))
 
     def end_deadlocked_waits(self, prefix: str) -> None:
-        """End the newest shared or counted wait of each lock in a cycle, until there is none."""
-        locks = {lock for wait in self.waits for lock in wait.locks if lock.startswith(prefix)}
-        for lock in sorted(locks):
-            while found := [w for w in self.queue(lock) if w.slots != 1 and self.deadlocks(w)]:
-                self.leave(found[-1], "refused")
+        """End the newest shared or counted wait in a cycle, until there is none."""
+
+        def is_affected(wait: Wait) -> bool:
+            return wait.slots != 1 and any(lock.startswith(prefix) for lock in wait.locks)
+
+        while found := [w for w in self.waits if is_affected(w) and self.deadlocks(w)]:
+            self.leave(found[-1], "refused")
 
     def wake(self) -> None:
         for wait in self.waits:

@@ -83,7 +83,9 @@ def test_a_holder_that_restarts_with_a_new_limit_gets_its_lease_again(line: Line
     again = line.ask(wants("a", "db", 3))
 
     assert (again.is_new, again.lease.fencing_token) == (False, first.lease.fencing_token)
-    assert again.lease.slots == 2
+    assert again.lease.slots == 3
+    line.do(DropPolicy("d"))
+    assert find_limit_in_force(line.table, "db") == LimitInForce(3)
 
 
 def test_max_holders_still_refuses_a_request_with_a_higher_limit(line: Line):
@@ -146,6 +148,18 @@ def test_a_change_that_closes_a_cycle_ends_only_the_newest_wait_in_it(line: Line
 
     assert ended(line.do(change)) == ["s-e-db"]
     assert ask_each(line, "e", 2) == [Deadlock]
+
+
+def test_a_cycle_is_found_before_a_full_queue_and_beside_a_busy_pool(line: Line):
+    wait_for_each_other_with_one_way_out(line)
+    pool = tuple(f"da{number}" for number in range(64))
+    holders = [wants(f"{lock}-{n}", lock, 2) for lock in pool for n in range(3)]
+    crowd = [wants(f"crowd-{number}", "db", 2) for number in range(900)]
+    choosers = [AcquireV3(pool, f"any-{n}", 9_000, f"s{n}", b"[]", 2, 9_000) for n in range(100)]
+    line.caller.at(line.now_ms, *holders, *crowd, *choosers)
+    assert len(line.table.waiters) == 1_005
+
+    assert ended(line.do(limit(2))) == ["s-e-db"]
 
 
 @pytest.mark.parametrize(

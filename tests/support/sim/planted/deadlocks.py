@@ -17,7 +17,7 @@ def deadlocks_not_looked_for() -> AbstractContextManager[None]:
 
 def policy_leaves_deadlock() -> AbstractContextManager[None]:
     """Leave the waits queued that a lower limit has deadlocked."""
-    return replaced(WaitForGraph, find_wait_deadlocked_by_capacity=lambda _self, _lock: None)
+    return replaced(WaitForGraph, find_newest_wait_in_cycle=lambda _self, _waits: None)
 
 
 def every_circle_refused() -> AbstractContextManager[None]:

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from gorilla.domain.commands import PolicyV7, SetPolicyV7
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 
 
@@ -101,3 +102,19 @@ async def test_holder_of_a_lock_with_free_slots_is_not_reported_as_blocking():
 
     assert [(link.lock, link.holder) for link in found.holders[0].waits_for] == [("tools", "bob")]
     assert [event.blocked_by for event in queued] == [(), ("bob", "cay")]
+
+
+@on_virtual_time
+async def test_the_estimate_for_a_throttled_lock_follows_the_limit_in_force():
+    node = Node()
+    held = await acquired(node, "zoe", slots=8)
+    await asyncio.sleep(4)
+    await node.locks.release("db", held.lease.secret)
+    await node.commands.submit(SetPolicyV7(PolicyV7("db", limit=1)), None)
+    await acquired(node, "ann", slots=8)
+    await waiting(node, "bob", slots=8)
+    await waiting(node, "cay", slots=8)
+
+    found, _ = await node.locks.explain("db", "cay")
+
+    assert found.estimate_ms == pytest.approx(8_000, abs=100)
