@@ -114,9 +114,9 @@ def describe_silent_end(body: JobChangesBody, scope: Scope, problems_before: int
         title = "nothing to report" if problems_before is None else "a warning is no longer shown"
         note = (
             "This is no recovery: a warning expires after seven days, and also ends when its "
-            "machine, schedule or job is removed. (A warning about schedules that differ also ends "
-            "when all machines have the same lines.)\nDo: Check that the jobs still have the "
-            "machines that you expect, with gorilla job list and gorilla job show NAME."
+            "machine, schedule or job is removed. Schedules that differed may still differ.\n"
+            "Do: Check that the jobs still have the machines and schedules that you expect, with "
+            "gorilla job list and gorilla job show NAME."
         )
     return Message(
         event="changes",

@@ -19,13 +19,21 @@ def at(hours: float = 0, minutes: float = 0) -> str:
 class Site(JobApi):
     """Machines that name themselves, although their owners show no name, and a notifier."""
 
-    def __init__(self, schedule: str, node: Node | None = None) -> None:
-        super().__init__(node)
+    def __init__(self, schedule: str, node: Node | None = None, **changes: Any) -> None:
+        super().__init__(node, **changes)
         self.schedule, self.reader, self.is_crontab = schedule, ChangeReader(self), False
         self.body: Any = None
+        self.tokens: dict[str, str] = {}
+        """The access tokens by machine. A request without a machine has the latest caller's."""
+        self._authorization: dict[str, str] = {}
+
+    async def send(self, method: str, path: str, body: Any = None, **headers: str) -> Any:
+        return await super().send(method, path, body, **self._authorization, **headers)
 
     def _name(self, caller: str) -> dict[str, str]:
         user, _, machine = caller.rpartition("@")
+        if token := self.tokens.get(machine):
+            self._authorization = {"Authorization": f"Bearer {token}"}
         origin = JobOrigin(machine=machine, user=user or "root", is_crontab=self.is_crontab)
         return encode_origin_headers(origin)
 

@@ -1,6 +1,7 @@
 """A job that only some machines have moved is a warning; a finished move and a return are quiet."""
 
 from typing import Any
+from urllib.parse import urlencode
 
 import msgspec
 import pytest
@@ -9,10 +10,13 @@ from gorilla.cli.jobs.notify_messages import Message
 from gorilla.cli.jobs.notify_plans import Planner
 from gorilla.cli.jobs.notify_wording import Scope
 from gorilla.cli.lock.views import format_job_counts, format_job_state
+from gorilla.domain.access import Right
+from gorilla.service.access.authentication import AccessMode
 from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.jobs import JobListBody
+from tests.support.api.access import grant
 from tests.support.api.job_sites import DAILY, HOURLY, MINUTELY, PAIR, Site, at, watch
-from tests.support.service.node import on_virtual_time
+from tests.support.service.node import Node, on_virtual_time
 
 LATER, EVENING = "0 4 * * *", "0 18 * * *"
 DIFFER = ["schedulesDiffer"]
@@ -204,6 +208,75 @@ async def test_a_start_by_hand_after_a_move_to_an_earlier_time_does_not_hide_the
     await site.cron(at(20, 5), "web-1", schedule="0 2 * * *")
 
     assert await site.look(at(22)) == DIFFER
+
+
+@on_virtual_time
+async def test_a_warning_that_the_table_can_no_longer_prove_does_not_end_as_an_agreement():
+    site = await watch_crontabs("web-2 web-1")  # so no run shows that web-1 had the old schedule
+    notifier, messages = Notifier(site), []
+    await move(site, at(20), "web-1")
+    for day in range(1, 11):
+        await site.cron(at(24 * day + 3), "web-2")
+        await site.cron(at(24 * day + 4), "web-1", schedule=LATER)
+        messages += await notifier.look(at(24 * day + 6))
+
+    _, end = messages
+    assert "a warning is no longer shown" in end.title
+    assert "Schedules that differed may still differ" in end.note
+
+
+@on_virtual_time
+async def test_the_warning_returns_if_a_dismissed_machine_goes_on_with_the_old_schedule():
+    site = await watch_crontabs()
+    await move(site, at(20), "web-1")
+    assert await site.look(at(22)) == DIFFER
+
+    await site.send("DELETE", "jobs/job/machines/web-2?reason=gone")
+
+    assert await site.look(at(23)) == ["moved"]
+    assert await play_nights(site, range(1, 4), "web-2", "web-1") == DIFFER
+
+
+@on_virtual_time
+async def test_dismissing_the_machine_that_has_moved_ends_the_warning_with_its_schedule():
+    site = await watch_crontabs()
+    await move(site, at(20), "web-1")
+    assert await site.look(at(22)) == DIFFER
+
+    await site.send("DELETE", "jobs/job/machines/web-1?reason=gone")
+
+    assert (await site.look(at(23)), await site.causes()) == (["scheduleEnded"], [])
+
+
+@pytest.mark.parametrize("retired", [DAILY, LATER])
+@on_virtual_time
+async def test_retiring_a_schedule_during_a_move_ends_the_warning_until_it_is_started(retired):
+    site = await watch_crontabs()
+    await move(site, at(20), "web-1")
+    assert await site.look(at(22)) == DIFFER
+
+    await site.send("DELETE", f"jobs/job?{urlencode({'schedule': retired, 'reason': 'old'})}")
+
+    assert (await site.look(at(23)), await site.causes()) == ([], [])
+    assert await play_nights(site, range(1, 4), "web-2", "web-1") == DIFFER
+
+
+@on_virtual_time
+async def test_machines_with_tokens_of_their_own_are_compared_under_enforced_access():
+    node = Node()
+    site = Site(DAILY, node, access=node.access(AccessMode.ENFORCE))
+    site.is_crontab = True
+    for machine in ("web-1", "web-2"):
+        made = await node.tokens.create(machine, [grant(Right.LOOK, Right.LOCK)], by="test")
+        site.tokens[machine] = made.token
+    for day in (-2, -1, 0):
+        await site.cron(at(24 * day + 3), PAIR)
+    assert await site.look(at(19)) == []
+
+    await move(site, at(20), "web-1")
+    assert await site.look(at(22)) == DIFFER
+    await move(site, at(23), "web-2")
+    assert await site.look(at(24)) == ["moved"]
 
 
 # Finished moves
