@@ -139,17 +139,20 @@ class Rules(State):
             return NOT_FOUND
         for n, hold in enumerate(holds):
             self.extend(hold, command.ttl_ms)
-            if isinstance(command, c.RenewAndLeaveGroup):
-                hold.group = ""
-            if isinstance(command, c.Renew):
-                hold.secret = command.new_secret
-            elif command.new_secret != command.secret or self.version < KEPT_GROUP_SECRETS_LEVEL:
-                hold.secret, hold.group = f"{command.new_secret}.{n}", command.new_secret
+            self.replace_secrets(hold, n, command)
         of = tuple((hold.lock, hold.secret) for hold in holds)
         pairs = [(hold.token, hold.secret) for hold in holds]
         if isinstance(command, c.RenewAll):
             return answer("RenewedAll", pairs, left=self.left(*holds)), of
         return answer("Renewed", pairs[0], left=self.left(*holds)), of
+
+    def replace_secrets(self, hold: Hold, position: int, command: c.Renew | c.RenewAll) -> None:
+        if isinstance(command, c.RenewAndLeaveGroup):
+            hold.group = ""
+        if isinstance(command, c.Renew):
+            hold.secret = command.new_secret
+        elif command.new_secret != command.secret or self.version < KEPT_GROUP_SECRETS_LEVEL:
+            hold.secret, hold.group = f"{command.new_secret}.{position}", command.new_secret
 
     def lasting_ms(self, hold: Hold, ttl_ms: int) -> int:
         """Return how long a hold would last if extended; less than 1 means not at all."""
