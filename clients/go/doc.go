@@ -10,6 +10,5 @@
 // The function's context is cancelled before anybody else can get the lock, and [context.Cause]
 // then returns an error that matches [ErrLockLost].
 //
-// The client needs cluster version 5, which release 0.5.0 introduced. The guide is
-// docs/guides/go.md in Gorilla's repository.
+// The guide is docs/guides/go.md in Gorilla's repository.
 package gorilla

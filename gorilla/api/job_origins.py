@@ -19,10 +19,7 @@ def _declare_header(name: str, description: str) -> RequestParameter:
 
 
 def _describe_text(chars_max: int) -> str:
-    return (
-        f"It is percent-encoded as UTF-8, cut to {chars_max} characters, and ignored below cluster "
-        "version 6."
-    )
+    return f"It is percent-encoded as UTF-8, and cut to {chars_max} characters."
 
 
 CALLER_HEADER_PARAMETERS: Final = (

@@ -176,8 +176,7 @@ PREFIX_PARAMETER: Final = prefix_parameter("prefix", "Only locks whose names beg
 PERIOD_HEADER_PARAMETER: Final = RequestParameter(
     schedules.PERIOD_HEADER,
     "With onceFor: the length in seconds of the period that the label names. Runs for different "
-    "periods don't count for each other, although a day and a week may have the same label. It is "
-    "ignored below cluster version 4.",
+    "periods don't count for each other, although a day and a week may have the same label.",
     schedules.parse_period_header,
     {"type": "integer", "minimum": 1, "maximum": schedules.PERIOD_S_MAX},
     default=0,
@@ -209,8 +208,7 @@ OUTER_HOLDS_HEADER_PARAMETER: Final = RequestParameter(
     "With wait: the holds that can't end before this request does, such as that of an enclosing "
     "gorilla run. Their holders count as waiting for it, so a deadlock through them is refused. "
     "Each is RESOURCE;FENCING_TOKEN;CREATED_AT, with the resource percent-encoded, and commas "
-    "separate them. A hold that is over, or of another identity, is ignored, and so is the header "
-    "below cluster version 3.",
+    "separate them. A hold that is over, or of another identity, is ignored.",
     outer_holds.parse_outer_holds,
     {
         "type": "string",

@@ -32,7 +32,7 @@ OUTCOME_PARAMETERS: Final = (
         "outcome",
         "How the work under the lock ended. Only succeeded makes the label of the hold (onceFor) "
         "done. After failed, the hold does not count for the minGap of a policy with "
-        "failedRunsCount false. It is recorded from cluster version 3 on.",
+        "failedRunsCount false.",
         (SUCCEEDED, FAILED),
     ),
     RequestParameter(
@@ -53,8 +53,7 @@ OUTCOME_PARAMETERS: Final = (
 
 _STARTED_PARAMETER: Final = RequestParameter(
     "started",
-    "false: the work never began, so this run does not count for the attempts of its schedule. It "
-    "is recorded from cluster version 5 on.",
+    "false: the work never began, so this run does not count for the attempts of its schedule.",
     # Earlier releases ignore this name, so no value may make a release fail.
     lambda text: text != "false",
     {"type": "string", "examples": ["false"]},
@@ -67,7 +66,7 @@ FAILURE_HEADER_PARAMETER: Final = RequestParameter(
     FAILURE_HEADER,
     "With the outcome failed: why the work failed, as percent-encoded UTF-8. The last 1,024 bytes "
     "are recorded, without control characters, passwords in URLs and Gorilla's tokens. A malformed "
-    "value is repaired. It is ignored below cluster version 5.",
+    "value is repaired.",
     decode_failure_header,
     {"type": "string", "examples": ["no%20space%20left%20on%20device"]},
     default="",

@@ -100,7 +100,7 @@ CheckpointLabel = Annotated[
     Name,
     Meta(
         description="The label of the hold that saved the checkpoint. If it equals onceFor, the "
-        "checkpoint is from an earlier attempt at the same work. From cluster version 4 on."
+        "checkpoint is from an earlier attempt at the same work."
     ),
 ]
 DueAt = Annotated[Timestamp, Meta(description="The due time of the run, if it has a schedule.")]

@@ -182,7 +182,7 @@ class LeftEventBody(_LockEventBase, frozen=True, kw_only=True, tag_field="type",
     ]
     already_done: bool | UnsetType = UNSET
     """Whether the wait ended because another holder completed the same run-once work (label or due
-    time). This is not a failure, although the why field is then refused. From cluster version 4."""
+    time). This is not a failure, although the why field is then refused."""
 
 
 class ReleaseRequestedEventBody(

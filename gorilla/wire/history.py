@@ -133,7 +133,7 @@ CompleteSinceTimestamp = Annotated[
     Timestamp | None,
     Meta(
         description="The records are complete from this time on: earlier ones were never written, "
-        "or may have been deleted. null if none is missing. Absent up to 0.3.0."
+        "or may have been deleted. null if none is missing."
     ),
 ]
 
@@ -183,8 +183,7 @@ class HistoryBody(WireBody, frozen=True, kw_only=True):
     """The gaps in the requested period, the latest first."""
     missing_migration: str | UnsetType | None = UNSET
     """Describes what the history can't record until you run gorillad migrate; null if the tables
-    are up to date. Nodes up to release 0.3.0 omit this field, and their since field ignores deleted
-    entries."""
+    are up to date."""
 
 
 def parse_timestamp_ms(text: str) -> int:

@@ -148,8 +148,7 @@ ReuseFlag = Annotated[
     Meta(
         description="false: a hold or a wait of the same owner counts as another job's, so the "
         "request is refused or queues behind it. A retry under the same Idempotency-Key still "
-        "succeeds. Default: true, unless a policy says otherwise or onceFor is given. "
-        "Needs cluster version 3.",
+        "succeeds. Default: true, unless a policy says otherwise or onceFor is given.",
     ),
     ParsedBy(parse_json_bool),
 ]
@@ -165,8 +164,7 @@ _LeaveGroupFlag = Annotated[
     bool,
     Meta(
         description="true: if the lock was granted in a group, it leaves that group, whose "
-        "extension and release then no longer affect it. Not with keepToken. Needs cluster "
-        "version 7. Default: false.",
+        "extension and release then no longer affect it. Not with keepToken. Default: false.",
     ),
     ParsedBy(parse_json_bool),
 ]
@@ -175,7 +173,7 @@ RunOnceLabel = Annotated[
     Meta(
         description="A label, such as a date: the request is refused with already_done if a hold "
         "for it was released with outcome succeeded. Only for exclusive locks; reuse is false by "
-        "default. Needs cluster version 3.",
+        "default.",
         examples=["2025-05-04"],
     ),
     ParsedBy(lambda raw: validate_label(parse_json_string(raw))),
@@ -192,7 +190,7 @@ _SkipOverdueFlag = Annotated[
     bool,
     Meta(
         description="true: from the schedule's next due time on, the request is refused with "
-        "overdue, and its wait ends. Default: false. Needs cluster version 5.",
+        "overdue, and its wait ends. Default: false.",
     ),
     ParsedBy(parse_json_bool),
 ]
@@ -202,8 +200,7 @@ _Attempts = Annotated[
         ge=1,
         le=ATTEMPTS_MAX,
         description="How many runs of one due time may start; further requests are refused with "
-        "attempts_exhausted. It is stored with the schedule. Default: the stored limit, or none. "
-        "Needs cluster version 5.",
+        "attempts_exhausted. It is stored with the schedule. Default: the stored limit, or none.",
         examples=[1],
     ),
     ParsedBy(json_int_rule(1, ATTEMPTS_MAX)),

@@ -132,7 +132,7 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
         | UnsetType
     ) = UNSET
     """How long the next grant is delayed after a hold has expired or was force-released (seconds).
-    A normal release causes no delay. Needs cluster version 3."""
+    A normal release causes no delay."""
     limit: CountedLimit | UnsetType = UNSET
 
 

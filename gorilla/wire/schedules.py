@@ -118,7 +118,7 @@ CronExpression = Annotated[
         description="A cron expression, or a name such as @daily. The request is for the latest "
         "due time at or before startedAt, and is refused with already_done if a run for that due "
         "time has succeeded. Works like onceFor, and excludes it. A prefix like "
-        "CRON_TZ=Europe/Berlin overrides timeZone. Needs cluster version 4.",
+        "CRON_TZ=Europe/Berlin overrides timeZone.",
         examples=["0 22 * * *"],
     ),
     ParsedBy(lambda raw: validate_expression_length(parse_json_string(raw))),

@@ -95,8 +95,8 @@ _IDEMPOTENCY_KEY_PARAMETER: Final[dict[str, object]] = {
     "required": False,
     "description": "Makes the request safe to repeat: for ten minutes, the same request with the "
     "same key gets the first response, and nothing is done twice. A key that ends with "
-    ";slot=SLOT;seq=N is numbered: from cluster version 5 on, only the response to the slot's "
-    "highest number is retained, and a lower number is never executed.",
+    ";slot=SLOT;seq=N is numbered: only the response to the slot's highest number is retained, "
+    "and a lower number is never executed.",
     "schema": {
         "type": "string",
         "minLength": 1,

@@ -70,7 +70,7 @@ class GroupRoutes(RouteGroup):
 
         Extends all remaining locks of the group, or none: they are held for timeout from now on.
         Without keepToken, the group and the tokens are replaced, and the old ones are no longer
-        valid. Here keepToken needs cluster version 5.
+        valid.
 
         Returns:
             The locks are extended, and have new tokens unless keepToken is true.

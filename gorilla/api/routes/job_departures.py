@@ -70,7 +70,7 @@ class JobDepartureRoutes(RouteGroup):
         Says that the caller's machine no longer starts the job, so the machine is no lost standby.
         This affects only schedules that the same identity and user have started or registered
         there. A schedule ends when its last machine has left; runs, labels and pauses stay. A
-        later start or registration undoes this. Needs cluster version 6.
+        later start or registration undoes this.
 
         Returns:
             The schedules that were left, and those that have ended.
@@ -109,8 +109,7 @@ class JobDepartureRoutes(RouteGroup):
         """Dismiss a machine from a job.
 
         Has the same effect as if all users of the machine had left the job. It is meant for a
-        machine that is gone, and does not keep the machine from starting the job again. Needs
-        cluster version 6.
+        machine that is gone, and does not keep the machine from starting the job again.
 
         Returns:
             The schedules that the machine has left, and those that have ended.

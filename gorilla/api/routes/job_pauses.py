@@ -55,7 +55,7 @@ class JobPauseRoutes(RouteGroup):
 
         Until the pause ends, requests for the lock with schedule or onceFor are refused with
         job_paused, also those that are waiting, and due times are not missed. A run in progress
-        goes on. The pause replaces an earlier one. Needs cluster version 5.
+        goes on. The pause replaces an earlier one.
 
         Returns:
             The job is paused.
@@ -71,8 +71,7 @@ class JobPauseRoutes(RouteGroup):
     ) -> None:
         """Resume a job.
 
-        Ends the job's pause, if it has one. Skipped due times are not caught up. Needs cluster
-        version 5.
+        Ends the job's pause, if it has one. Skipped due times are not caught up.
 
         Returns:
             The job is not paused.

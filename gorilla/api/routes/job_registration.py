@@ -67,7 +67,7 @@ class JobRegistrationRoutes(RouteGroup):
 
         Records a schedule before the job's first start, so that the job is missed if no run follows
         its next due time. No lock is taken. If the job has this schedule already, only the
-        machine and the description are recorded; its other schedules stay. Needs cluster version 5.
+        machine and the description are recorded; its other schedules stay.
 
         Returns:
             The job has this schedule.

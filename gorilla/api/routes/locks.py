@@ -352,8 +352,7 @@ class LockRoutes(RouteGroup):
         Grants the first of the locks that is free; resource says which. It is an ordinary lock, so
         lists may overlap. An owner that already holds one of them gets that one again. With wait,
         the request queues for all of them, and takes the first at which its turn comes. A lock is
-        skipped if its policy refuses the request, or if it is in use with another limit. Needs
-        cluster version 3.
+        skipped if its policy refuses the request, or if it is in use with another limit.
 
         Returns:
             One of the locks is granted.

@@ -259,8 +259,7 @@ class AsyncJobs(_Namespace):
         """Register a job in advance, so that it is reported as missed even if it never starts.
 
         Pass the same options that the job passes to ``client.lock``. If the job already has this
-        schedule, the call only records the description, and that this machine starts the job. The
-        call needs cluster version 5.
+        schedule, the call only records the description, and that this machine starts the job.
         """
         options = {
             "schedule": schedule,
@@ -283,8 +282,7 @@ class AsyncJobs(_Namespace):
 
         During the pause, every start of the job raises ``JobPaused``, and the skipped due times are
         not reported as missed. A run that is already in progress continues. A pause lasts at most
-        30 days, and replaces any earlier pause. The call needs the ``break`` permission and cluster
-        version 5.
+        30 days, and replaces any earlier pause. The call needs the ``break`` permission.
 
         Raises:
             NotFound: The lock is not a job.
@@ -326,9 +324,8 @@ class AsyncJobs(_Namespace):
         runs, labels and pauses are kept. If this machine starts or registers the job again, it
         counts as one of the job's machines again.
 
-        The call needs cluster version 6, and you must authenticate as the same identity that
-        started the job. If a policy or your access token allows only certain owner names, pass the
-        job's ``owner``.
+        You must authenticate as the same identity that started the job. If a policy or your access
+        token allows only certain owner names, pass the job's ``owner``.
 
         Raises:
             NotFound: The lock is not a job.

@@ -299,12 +299,7 @@ class HeldLockView(HoldView):
 
     @property
     def checkpoint_is_current(self) -> bool:
-        """Whether the checkpoint was saved by a run for the same due time or label as this run.
-
-        While an upgrade from an older release is not finalised, the cluster may not report which
-        label a checkpoint was saved for. The property is then True only if this run saved the
-        checkpoint itself.
-        """
+        """Whether the checkpoint was saved by a run for the same due time or label as this run."""
         return self._label is not None and self._checkpoint(self._granted[0]).label == self._label
 
     @property

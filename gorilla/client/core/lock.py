@@ -81,7 +81,7 @@ class LockOptions(TypedDict, total=False):
     applies only to a lock with a schedule or a label. The text is joined into one line, and
     truncated to 200 characters. The job retains its latest description, and ``""`` removes it.
     Every start also sends the user's name and the machine's name, which is ``GORILLA_MACHINE`` or
-    else the host name. Before cluster version 6, the description and both names are ignored."""
+    else the host name."""
     grace: str | float | timedelta | None
     """How long after a due time the cluster waits for a run before it reports the job as missed.
     The default is an hour, or half the time to the next due time if that is less."""

@@ -350,7 +350,7 @@ METRICS: Final = (
         "gauge",
         "raft_lag_seconds",
         "How far this node's state is behind the leader's. 0 on the leader; NaN while it is "
-        "unknown, as under a leader of release 0.6.0 or earlier.",
+        "unknown.",
         lambda node: node.view.pace.lag_s,
     ),
     MetricDeclaration(
