@@ -1,1 +1,1 @@
-"""Text utilities: decoding and escaping, formatting of quantities, and shell quoting."""
+"""Text utilities: decoding and escaping, prefixes, formatting of quantities, and shell quoting."""

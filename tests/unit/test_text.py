@@ -1,7 +1,8 @@
-"""Decoding and trimming text, in the encodings that editors produce."""
+"""Decoding and trimming text, in the encodings that editors produce, and common prefixes."""
 
 import pytest
 
+from gorilla.text.prefixes import find_common_prefix
 from gorilla.text.unicode import TextError, decode_text, trim_whitespace
 
 TEXT = "größe = 5\nname = 'x'\n"
@@ -38,3 +39,17 @@ def test_utf_16_with_a_byte_order_mark_is_decoded_in_either_byte_order(encoding)
 def test_undecodable_bytes_are_rejected_with_their_likely_encoding(data, told):
     with pytest.raises(TextError, match=told):
         decode_text(data)
+
+
+@pytest.mark.parametrize(
+    ("names", "prefix"),
+    [
+        ([], ""),
+        (["jobs/a"], "jobs/a"),
+        (["jobs/backup", "jobs/b", "jobs/bills"], "jobs/b"),
+        (["jobs/backup", "jobs/export", "jobs/bills"], "jobs/"),
+        (["jobs/a", "mail"], ""),
+    ],
+)
+def test_the_common_prefix_of_names_may_end_at_any_character(names, prefix):
+    assert find_common_prefix(names) == prefix

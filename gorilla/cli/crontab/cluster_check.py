@@ -18,6 +18,7 @@ from gorilla.cli.failures import CommandError, explain_error
 from gorilla.cli.settings import Settings
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError
+from gorilla.text.prefixes import find_common_prefix
 from gorilla.text.shell import shell_join
 from gorilla.wire.access import CallerBody, GrantBody
 from gorilla.wire.cluster import ClusterBody
@@ -137,7 +138,7 @@ class ClusterCheck:
         """List the jobs below the prefix, and with one more list the lines' jobs outside it."""
         prefixes = [self._prefix] if jobs else []
         if outside := [job.name for job in jobs if not job.name.startswith(self._prefix)]:
-            prefixes.append(os.path.commonprefix(outside))  # noqa: RUF071 - names, not paths
+            prefixes.append(find_common_prefix(outside))
         listed = (one for prefix in prefixes for one in client.jobs.list(prefix or None))
         return {to_nfc(one.resource): one for one in listed}
 

@@ -5,7 +5,6 @@ stream, or no node reports the token's expiry, the hold continues.
 """
 
 import contextlib
-import os
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
@@ -16,6 +15,7 @@ from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, Unauthenticated, Unavailable
 from gorilla.client.settings import ClientSettings
+from gorilla.text.prefixes import find_common_prefix
 from gorilla.text.quantities import format_duration
 from gorilla.wire.problems import ProblemCode
 
@@ -81,7 +81,7 @@ class RevocationWatcher:
             self._read_events(client, on_lost)
 
     def _read_events(self, client: Client, on_lost: Callable[[], object]) -> None:
-        prefix = os.path.commonprefix(list(self._holds))  # noqa: RUF071 - names are no paths
+        prefix = find_common_prefix(self._holds)
         with self._thread_lock:
             if self._stopped.is_set():
                 return

@@ -134,7 +134,10 @@ def test_files_saved_by_windows_tools_can_be_read(home, tmp_path, encoding):
         "secret-word",
         ("http://a:1",),
     )
-    assert config.read_text("utf-8").startswith('current = "b"\n\n[contexts.a]\n')
+    # Whether an edited value keeps its kind of quotes depends on the version of tomlkit.
+    edited_line, rest = config.read_bytes().decode().split("\n", 1)
+    assert edited_line in {'current = "b"', "current = 'b'"}
+    assert rest.startswith(text.partition("\n")[2])
 
 
 def test_a_token_file_readable_by_other_users_causes_a_warning(home, tmp_path):
