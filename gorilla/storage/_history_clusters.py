@@ -5,7 +5,7 @@ from datetime import timedelta
 from typing import Final
 
 import msgspec
-from sqlalchemy import func, null, select, union_all
+from sqlalchemy import Interval, func, null, select, type_coerce, union_all
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.history.records import Retention
@@ -67,8 +67,8 @@ async def _read_clusters(connection: AsyncConnection) -> dict[str, _Cluster]:
     wanted = select(
         writes.c.cluster_id,
         func.coalesce(func.max(writes.c.predecessor), ""),
-        func.now() - func.max(writes.c.began_at),
-        func.now() - func.max(writes.c.written_at),
+        type_coerce(func.now() - func.max(writes.c.began_at), Interval),
+        type_coerce(func.now() - func.max(writes.c.written_at), Interval),
     ).group_by(writes.c.cluster_id)
     names: dict[str, str] = {}
     if schema_revision(connection) >= OUTCOMES_REVISION:

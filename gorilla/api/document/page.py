@@ -197,7 +197,8 @@ def _render_command(html: str) -> str:
 
 
 def _success_response(operation: dict[str, Any]) -> dict[str, Any]:
-    return next(response for status, response in operation["responses"].items() if status < "300")
+    responses: dict[str, dict[str, Any]] = operation["responses"]
+    return next(response for status, response in responses.items() if status < "300")
 
 
 def _render_table(column_headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

@@ -404,11 +404,12 @@ def _acquire_locks(
     client, wait_s, has_key = cli.client(), options["wait"], options["idempotency_key"] is not None
 
     def request(seconds: float) -> LockBody | GroupBody:
+        arguments: dict[str, Any] = options | {"wait": seconds}
         if is_any:
-            return client.acquire_any(resources, **options | {"wait": seconds})
+            return client.acquire_any(resources, **arguments)
         if len(resources) > 1:
-            return client.acquire_all(resources, **options | {"wait": seconds})
-        return client.acquire(resources[0], **options | {"wait": seconds})
+            return client.acquire_all(resources, **arguments)
+        return client.acquire(resources[0], **arguments)
 
     if not wait_s:
         return request(wait_s)

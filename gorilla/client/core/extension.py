@@ -4,7 +4,7 @@ An extension replaces the secret of a lock. So these requests are serialised by 
 extension without a response is retried before any other request.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -155,8 +155,8 @@ class SingleLockCallBuilder(HoldCallBuilder[LockBody]):
         call: Call[Any] = groups.extend(group, timeout_s)
 
         def decode_own_lock(body: bytes) -> LockBody:
-            lock: LockBody
-            for lock in call.decode(body).locks:
+            members: Sequence[LockBody] = call.decode(body).locks
+            for lock in members:
                 if lock.id == grant:
                     return lock
             raise ValueError("the group does not have the lock")

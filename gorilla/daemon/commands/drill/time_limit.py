@@ -44,7 +44,8 @@ def time_limit(seconds: float) -> Iterator[None]:
 
 def _is_unrelated_to_interrupt(record: logging.LogRecord) -> bool:
     """Return whether an asyncio log record is about anything other than an interrupted task."""
-    is_interrupt = record.exc_info is not None and isinstance(record.exc_info[1], KeyboardInterrupt)
+    error = record.exc_info[1] if record.exc_info else None
+    is_interrupt = isinstance(error, KeyboardInterrupt)
     # An interrupt can leave a task half constructed, and asyncio then fails to describe that task.
     return not (is_interrupt or record.msg == _FAILED_REPORT_MESSAGE)
 
