@@ -9,7 +9,7 @@ from gorilla.cli.crontab.converted_lines import JobLine, Objection, Work, parse_
 from gorilla.cli.crontab.curl_rules import is_lenient_curl, list_pings
 from gorilla.cli.crontab.guards import PIPES, find_guard, is_test, join_words, split_pipelines
 from gorilla.cli.crontab.programs import SETUP_PROGRAMS, unwrap_programs
-from gorilla.cli.crontab.shell_words import SimpleCommand
+from gorilla.cli.crontab.shell_words import SimpleCommand, trim_end
 
 _INCIDENTAL_PROGRAMS: Final = SETUP_PROGRAMS | {
     *("date", "echo", "eval", "exit", "false", "for", "logger", "mkdir", "printenv", "printf"),
@@ -120,11 +120,11 @@ def _pass_on_failure(work: Work, failed: SimpleCommand, fallback: Sequence[Simpl
     cut, end = failed.operator_at, fallback[-1].operator_at
     head, tail = work.text[:cut], work.text[end:]
     if fallback[1:] or fallback[0].program not in {"true", ":", "exit"}:
-        return f"{head}|| {{ {work.text[cut + 2 : end].strip()}; exit 1; }}{tail}"
+        return f"{head}|| {{ {trim_end(work.text[cut + 2 : end].lstrip())}; exit 1; }}{tail}"
     # Without any fallback, the next advice would be to add this one.
     if _is_matcher(failed):
         head = _add_fallback(head, failed, _MATCHER_FALLBACK)
-    return f"{head.rstrip()} {tail}".rstrip()
+    return trim_end(f"{trim_end(head)} {tail}")
 
 
 def find_hiding_sequence(job: JobLine) -> Objection | None:
@@ -164,14 +164,14 @@ def find_background(job: JobLine) -> Objection | None:
     detached = [one for one in work.commands if one.operator == "&"]
     if detached and not re.search(r"\bwait\s+\"?\$", work.text):
         is_last = not detached[1:] and not work.text[detached[0].operator_at + 1 :].strip()
-        better = job.write(work.text[: detached[0].operator_at].rstrip()) if is_last else ""
+        better = job.write(trim_end(work.text[: detached[0].operator_at])) if is_last else ""
         return Objection("a failure of the work in the background (&) counts as a success", better)
     both = [one for command in work.commands for one in command.redirections if one[0][0] == "&"]
     if not both or work.shell in {"bash", "zsh"}:
         return None
     better = work.text
     for operator, file in reversed(both):
-        head = better[: file.start].rstrip().removesuffix(operator).rstrip()
+        head = trim_end(better[: file.start].rstrip().removesuffix(operator))
         better = f"{head} {operator[1:]} {better[file.start : file.end]} 2>&1{better[file.end :]}"
     why = "dash reads &> as &, so the job runs in the background, and its failure is hidden"
     return Objection(why, job.write(better))
@@ -179,8 +179,8 @@ def find_background(job: JobLine) -> Objection | None:
 
 def _save_exit_code(work: Work, last: SimpleCommand) -> str:
     """Return the text that runs everything, but ends with the exit code of ``last``; or ""."""
-    head = work.text[: last.operator_at].rstrip()
-    tail = work.text[last.operator_at + 1 :].strip()
+    head = trim_end(work.text[: last.operator_at])
+    tail = trim_end(work.text[last.operator_at + 1 :].lstrip())
     if re.search(r"\bexit\b|'.*\$\?|[&\\]$", tail):
         return ""
     return f"{head}; code=$?; {tail.replace('$?', '${code}')}; exit $code"
@@ -199,7 +199,7 @@ def _chain_commands(work: Work, first: SimpleCommand, final: SimpleCommand) -> s
     for command in reversed(commands[commands.index(first) : end]):
         at = command.operator_at
         if command.operator == ";" and text[at + 1 :].strip():
-            text = f"{text[:at].rstrip()} && {text[at + 1 :].lstrip()}"
+            text = f"{trim_end(text[:at])} && {text[at + 1 :].lstrip()}"
     return text
 
 
@@ -215,7 +215,7 @@ def _tolerate_pings(job: JobLine, text: str) -> str:
 
 def _add_fallback(text: str, command: SimpleCommand, fallback: str) -> str:
     """Return the text with ``{ COMMAND || FALLBACK; }``, which hides no other command's failure."""
-    start, end = command.words[0].start, len(text[: command.operator_at].rstrip())
+    start, end = command.words[0].start, len(trim_end(text[: command.operator_at]))
     return f"{text[:start]}{{ {text[start:end]} || {fallback}; }}{text[end:]}"
 
 

@@ -8,6 +8,7 @@ from gorilla.cli.crontab.converted_lines import JobLine, Objection, Work
 from gorilla.cli.crontab.crontab_lines import Cron
 from gorilla.cli.crontab.guards import PIPES, Guard, find_guard
 from gorilla.cli.crontab.marks import LOCAL_MARK, append_mark
+from gorilla.cli.crontab.shell_words import trim_end
 from gorilla.cli.crontab.time_fields import expand_schedule
 from gorilla.text.quantities import format_duration
 from gorilla.values.durations import parse_duration_s
@@ -66,7 +67,7 @@ def find_false_test(job: JobLine) -> Objection | None:
     if first.keywords or last.level or work.commands[guard.end].program == "exit":
         return Objection(f"{why}; put the test and the work into an `if`")
     start, cut = first.words[0].start, last.operator_at
-    test, rest = work.text[start:cut].rstrip(), work.text[cut + 2 :].strip()
+    test, rest = trim_end(work.text[start:cut]), trim_end(work.text[cut + 2 :].lstrip())
     better = job.write(f"{work.text[:start]}if {test}; then {rest}; fi")
     return Objection(why, better, is_certain=bool(better) and job.is_rewritten_exactly)
 

@@ -169,6 +169,13 @@ def quote_line(text: str) -> str:
     return "'" + text.replace("'", "'\\''") + "'"
 
 
+def trim_end(text: str) -> str:
+    """Remove the blanks at the end of shell text, except one that a backslash escapes."""
+    trimmed = text.rstrip(" \t")
+    backslashes = len(trimmed) - len(trimmed.rstrip("\\"))
+    return text[: len(trimmed) + backslashes % 2]
+
+
 def _scan_tokens(text: str, *, knows_bash: bool) -> Iterator[_Token]:
     """Yield each word, redirection and operator before the comment."""
     symbol = re.compile(

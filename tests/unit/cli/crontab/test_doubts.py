@@ -217,6 +217,22 @@ def test_a_test_that_dash_refuses_is_not_turned_into_a_success(test):
     assert convert(f"SHELL=/bin/bash\n{DAILY}{test} && dump", writes_certain=True).settled
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "[ $(date +\\%Y) != 1999 ] && tell a\\ ",
+        "test $(date +\\%Y) != a\\  && tell a",
+        "tell a\\  ; echo b\\ ",
+        "tell a\\  || true",
+        "dump || tell a\\ ",
+    ],
+)
+def test_a_better_line_keeps_an_escaped_blank_at_the_end_of_a_command(command, run):
+    (doubt,) = convert(DAILY + command).doubts
+
+    assert run(doubt.better, 3)[1] == run(DAILY + command, 3)[1]
+
+
 def test_nothing_is_written_behind_a_comment_inside_the_quotes():
     line = f"{DAILY}gorilla cron a --log b -c '[ $(date +\\%d) = 1 ] && dump # monthly'"
 
