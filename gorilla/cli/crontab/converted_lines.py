@@ -11,7 +11,7 @@ from gorilla.cli.crontab.crontab_lines import (
     CronLine,
     count_bytes,
 )
-from gorilla.cli.crontab.invocations import LINE_OPTIONS, Invocation, find_invocations
+from gorilla.cli.crontab.invocations import Invocation, find_invocations
 from gorilla.cli.crontab.job_names import SHELL_PATTERN
 from gorilla.cli.crontab.shell_words import (
     ShellSyntaxError,
@@ -20,6 +20,7 @@ from gorilla.cli.crontab.shell_words import (
     parse_shell_line,
     quote_line,
 )
+from gorilla.cli.crontab.unwrapping import InexactError, remove_invocation
 
 HOME: Final = "/~"
 """Stands for the user's home directory in the words of a job's commands."""
@@ -143,15 +144,11 @@ class JobLine(NamedTuple):
             return ""  # a wrapper or an assignment before gorilla applies to the whole work
         if log and (own.redirections or "--log=" in self.frame.start):
             return ""
-        before, _, runner, argument, after = self.frame
-        work = self.work.text if runner in LINE_OPTIONS else f"{runner[2:]} {argument}"
-        suffix = (
-            f" >> {self.line.shell_text(self._reader)[log.start : log.end]} 2>&1" if log else ""
-        )
-        is_enclosed = before or suffix or after.strip()[:1] not in {"", "#"}
-        if is_enclosed and (self.work.commands[1:] or self.work.commands[0].redirections):
-            work = f"( {work} )"  # bash reads (( as arithmetic
-        return self.line.with_shell_text(f"{before}{work.lstrip()}{suffix}{after}", self._reader)
+        try:
+            text = remove_invocation(self.line.shell_text(self._reader), self.invocation, self.line)
+        except InexactError:
+            return ""
+        return self.line.with_shell_text(text, self._reader)
 
     @property
     def _reader(self) -> Cron:

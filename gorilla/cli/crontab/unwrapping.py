@@ -88,6 +88,11 @@ def _write_line(line: CronLine, text: str, cron: Cron) -> CronLine:
 def _unwrap_text(text: str, invocation: Invocation, line: CronLine) -> str:
     _require_plain_arguments(text, invocation)
     _require_same_conditions(text, invocation, line)
+    return remove_invocation(text, invocation, line)
+
+
+def remove_invocation(text: str, invocation: Invocation, line: CronLine) -> str:
+    """Return the shell text with the job's work in gorilla's place, or raise InexactError."""
     last = invocation.arguments[-1]
     own_end = max([last.end, *(target.end for _, target in invocation.own.redirections)])
     # The log comes last, because the other redirections never applied to the job's output.
