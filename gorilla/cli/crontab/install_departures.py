@@ -14,7 +14,9 @@ from gorilla.cli.crontab.cluster_check import (
     create_client,
     list_own_entries,
 )
+from gorilla.cli.crontab.converted_lines import parse_job_line
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, parse_crontab
+from gorilla.cli.crontab.install_draft import list_job_names
 from gorilla.cli.crontab.install_sharing import join_names, name_machines
 from gorilla.cli.crontab.invocations import (
     Invocation,
@@ -22,6 +24,7 @@ from gorilla.cli.crontab.invocations import (
     find_notifier,
     may_use_gorilla,
 )
+from gorilla.cli.crontab.job_names import find_derived_prefix
 from gorilla.cli.crontab.options import PREFIX_DEFAULT
 from gorilla.cli.crontab.own_line import is_ignored_name, is_system_crontab, list_crontabs
 from gorilla.cli.crontab.surroundings import Surroundings, find_surroundings
@@ -81,20 +84,22 @@ class Scope:
     ``cron/staging/`` may be another machine's.
     """
 
-    def __init__(self, crontabs: Iterable[Crontab], prefix: str | None = None) -> None:
+    def __init__(self, crontabs: Sequence[Crontab], prefix: str | None = None) -> None:
         """``prefix`` is the value of ``--prefix``."""
         self._given = (to_nfc(prefix),) if prefix else ()
-        self._implied: set[str] = set()
-        for crontab in crontabs:
-            for name in _list_names_and_prefixes(crontab):
-                if not name.startswith(self._given):
-                    self._implied.add(_find_prefix(name))
+        names = {to_nfc(name) for crontab in crontabs for name in list_job_names(crontab)}
+        known = _find_known_prefixes(crontabs, names)
+        self._implied = {start for start in known if not start.startswith(self._given)}
+        # A name that is chosen, or whose program was edited, shows only its last slash.
+        self._implied |= {_cut_after_slash(name) for name in names if not self.covers(name)}
         if not (self._given or self._implied):
             self._implied.add(PREFIX_DEFAULT)
 
     def covers(self, name: str) -> bool:
         name = to_nfc(name)
-        return name.startswith(self._given) or _find_prefix(name) in self._implied
+        last_part_at = len(_cut_after_slash(name))
+        starts = {name[:end] for end in range(last_part_at, len(name) + 1)}
+        return name.startswith(self._given) or not self._implied.isdisjoint(starts)
 
 
 def list_starters(report: CheckReport) -> list[Starter]:
@@ -149,7 +154,7 @@ def describe_other_schedules(
     """Yield what the cluster may still expect of this machine after its departures."""
     commands: set[str] = set()
     foreign: dict[str, JobBody] = {}
-    names = set(_list_names_and_prefixes(crontab))
+    names = set(map(to_nfc, list_job_names(crontab)))
     for starter, job, schedule in _list_unstarted_schedules(starters, crontab, cron):
         if schedule.replaced_by or _is_departure(starter, job, schedule, scope):
             continue
@@ -198,19 +203,33 @@ def _is_departure(starter: Starter, job: JobBody, schedule: ScheduleBody, scope:
     return starter.is_expected_by(schedule) and scope.covers(job.resource)
 
 
-def _list_names_and_prefixes(crontab: Crontab) -> Iterator[str]:
-    """Yield the names of the crontab's jobs, and the ``--prefix`` of its notifier."""
-    for line in crontab.jobs:
-        for invocation in find_invocations(line):
-            if invocation.name and invocation.subcommand == "cron":
-                yield to_nfc(invocation.name.text)
+def _find_known_prefixes(crontabs: Sequence[Crontab], names: Iterable[str]) -> set[str]:
+    """Return the prefixes of the derived names, and those of the crontabs' own notifiers."""
+    lines = [line for crontab in crontabs for line in crontab.jobs]
+    derived = set(_list_derived_prefixes(lines))
+    own = derived | set(map(_cut_after_slash, names))
+    # A notifier whose prefix is shorter than a job's also watches other crontabs.
+    shorter = {prefix[:end] for prefix in own for end in range(len(prefix))}
+    return derived | (set(_list_watched_prefixes(lines)) - shorter)
+
+
+def _list_derived_prefixes(lines: Iterable[CronLine]) -> Iterator[str]:
+    for line in lines:
+        job = parse_job_line(line, None, bash="")
+        prefix = find_derived_prefix(job.name, job.work.commands) if job else None
+        if prefix is not None:
+            yield to_nfc(prefix)
+
+
+def _list_watched_prefixes(lines: Iterable[CronLine]) -> Iterator[str]:
+    for line in lines:
         notifier = find_notifier(line)
         words = [word.text for word in notifier.arguments] if notifier else []
         if "--prefix" in words[:-1]:
             yield to_nfc(words[words.index("--prefix") + 1])
 
 
-def _find_prefix(name: str) -> str:
+def _cut_after_slash(name: str) -> str:
     return name[: name.rfind("/") + 1]
 
 

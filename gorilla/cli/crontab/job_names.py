@@ -21,7 +21,13 @@ _NAME_DIGEST_CHARS: Final = 6
 def propose_name(prefix: str, user: str, job: str, commands: Sequence[SimpleCommand]) -> str:
     """Derive a name from the line's user and command only, so that other edits don't change it."""
     digest = hashlib.sha256(f"{user} {job}".encode(errors="surrogateescape")).hexdigest()
-    return f"{prefix}{make_stem(_describe_work(commands)) or 'job'}-{digest[:_NAME_DIGEST_CHARS]}"
+    return f"{prefix}{_name_work(commands)}-{digest[:_NAME_DIGEST_CHARS]}"
+
+
+def find_derived_prefix(name: str, commands: Sequence[SimpleCommand]) -> str | None:
+    """Return the prefix of a name that was proposed for such commands, or else None."""
+    start, stem = split_digest(name)[0], _name_work(commands)
+    return start.removesuffix(stem) if start.endswith(stem) else None
 
 
 def make_stem(text: str) -> str:
@@ -42,6 +48,10 @@ def is_same_line(name: str, prefix: str, other: str) -> bool:
         return False
     other_stem, other_digest = split_digest(other)
     return other_digest == digest and other_stem.endswith(stem)
+
+
+def _name_work(commands: Sequence[SimpleCommand]) -> str:
+    return make_stem(_describe_work(commands)) or "job"
 
 
 def _describe_work(commands: Sequence[SimpleCommand]) -> str:

@@ -86,6 +86,44 @@ def test_a_namesakes_schedule_is_kept_and_the_printed_command_ends_it(
     assert before.keys().isdisjoint(starters())
 
 
+@pytest.mark.parametrize("start", ["", "cron/"])
+def test_a_prefix_without_a_last_slash_is_known_without_the_option(
+    machine, second, starters, start
+):
+    second.head = second.head.replace("=web-2", "=web-1")
+    machine.write(NIGHTLY)
+    machine.install("--prefix", f"{start}prod-")
+    second.write(NIGHTLY + "0 4 * * * job report\n")
+    second.install("--prefix", f"{start}staging-", "--notify-command", "job")
+    second.edit("-c 'job report'", "-c true")
+    second.edit("^0 3 ", "0 5 ")
+
+    ran = second.install()
+
+    assert ran.code == ExitCode.OK, ran.err
+    assert sorted(starters()) == [
+        (f"{start}prod-job", "0 3 * * *"),
+        (f"{start}staging-job", "0 4 * * *"),
+        (f"{start}staging-job", "0 5 * * *"),
+    ]
+
+
+def test_a_notifier_that_watches_more_jobs_does_not_make_them_the_crontabs_own(
+    machine, second, starters
+):
+    second.head = second.head.replace("=web-2", "=web-1")
+    for host in (machine, second):
+        host.write(NIGHTLY)
+    machine.install()
+    second.install("--prefix", "cron/staging/", "--notify-command", "job")
+    second.edit("--prefix cron/staging/", "--prefix cron/")
+
+    ran = second.install()
+
+    assert ran.code == ExitCode.OK, ran.err
+    assert sorted(name for name, _ in starters()) == ["cron/job", "cron/staging/job"]
+
+
 @pytest.mark.parametrize("witness", ["notifier", "backup"])
 def test_the_prefix_of_a_deleted_line_is_still_known(machine, starters, witness):
     machine.write(NIGHTLY)
