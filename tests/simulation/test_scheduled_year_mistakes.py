@@ -8,7 +8,7 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from gorilla.cli.jobs.notify_plans import Planner
+from gorilla.cli.jobs.notifier.plans import Planner
 from gorilla.domain.state.results import JobRun
 from gorilla.service.jobs import (
     causes,
@@ -349,13 +349,13 @@ def miss_between_two_deliveries_is_lost(patch):
 
 
 def checkpoint_stands_still(patch):
-    advance = Planner._advance
+    advance = Planner._advance_progress
 
     def keep_time(planner, old, *given):
         new = advance(planner, old, *given)
         return replace(new, since=old.since or new.since)
 
-    patch.setattr(Planner, "_advance", keep_time)
+    patch.setattr(Planner, "_advance_progress", keep_time)
 
 
 PLANTED_IN_MESSAGES = [

@@ -32,8 +32,8 @@ from gorilla.values.files import FileError
 from gorilla.values.secrets import read_secret_file
 
 if TYPE_CHECKING:
-    from gorilla.cli.jobs.notify_destinations import Destination, Heartbeat
-    from gorilla.cli.jobs.notify_looks import Notifier
+    from gorilla.cli.jobs.notifier.checks import Notifier
+    from gorilla.cli.jobs.notifier.destinations import Destination, Heartbeat
 
 OUTAGE_DELAY_S_DEFAULT: Final = 180
 _SLEEP_S_MAX: Final = 86_400
@@ -142,12 +142,12 @@ def notify(
     does not mail one every minute. It is 3 or 77 if the cluster refuses the notifier's requests, or
     if the notifier can't use its lock.
     """
-    from gorilla.cli.jobs.notify_looks import Notifier, name_lock
-    from gorilla.cli.jobs.notify_outages import OutageReporter
-    from gorilla.cli.jobs.notify_plans import UnsavedProgress
-    from gorilla.cli.jobs.notify_rounds import HeartbeatFailure, Round
-    from gorilla.cli.jobs.notify_state import StateFile
-    from gorilla.cli.jobs.notify_wording import Scope
+    from gorilla.cli.jobs.notifier.checks import Notifier, name_lock
+    from gorilla.cli.jobs.notifier.outages import OutageReporter
+    from gorilla.cli.jobs.notifier.plans import UnsavedProgress
+    from gorilla.cli.jobs.notifier.rounds import HeartbeatFailure, Round
+    from gorilla.cli.jobs.notifier.scope import Scope
+    from gorilla.cli.jobs.notifier.state_files import StateFile
     from gorilla.client import Client
 
     check_arguments(click.get_current_context().args, page_url)
@@ -214,7 +214,7 @@ def choose_destination(
     cli: CliState, out: Output, file: str | None, url: str | None, line: str | None
 ) -> "Destination":
     """Return the destination that the options name, without sending anything."""
-    from gorilla.cli.jobs.notify_destinations import ShellLine, StandardOutput, Webhook
+    from gorilla.cli.jobs.notifier.destinations import ShellLine, StandardOutput, Webhook
 
     if [file, url, line].count(None) < 2:  # noqa: PLR2004 - all but one
         raise CommandError("Give one of --webhook-file, --webhook and -c; run one line for each.")
@@ -228,7 +228,7 @@ def choose_destination(
 
 def choose_heartbeat(file: str | None, url: str | None) -> "Heartbeat | None":
     """Return the heartbeat that the options name, without a request."""
-    from gorilla.cli.jobs.notify_destinations import Heartbeat
+    from gorilla.cli.jobs.notifier.destinations import Heartbeat
 
     if file is not None and url is not None:
         raise CommandError("Give one of --heartbeat-file and --heartbeat.")
@@ -257,8 +257,8 @@ def _repeat(out: Output, look: Callable[[], object], interval_s: float) -> NoRet
 
 
 def _send_samples(cli: CliState, notifier: "Notifier", heartbeat: "Heartbeat | None") -> None:
-    from gorilla.cli.jobs.notify_looks import explain_obstacle
-    from gorilla.cli.jobs.notify_wording import make_samples
+    from gorilla.cli.jobs.notifier.checks import explain_obstacle
+    from gorilla.cli.jobs.notifier.wording import make_samples
 
     obstacle = notifier.check_access()
     jobs = format_count(notifier.fetch_counts().scheduled, "scheduled job")

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from gorilla.cli.failures import ExitCode
-from gorilla.cli.jobs import notify_destinations, notify_looks, notify_outages
-from gorilla.cli.jobs.notify_destinations import ShellLine
-from gorilla.cli.jobs.notify_looks import Notifier, name_lock
+from gorilla.cli.jobs.notifier import checks, destinations, outages
+from gorilla.cli.jobs.notifier.checks import Notifier, name_lock
+from gorilla.cli.jobs.notifier.destinations import ShellLine
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.domain.access import Right
 from gorilla.wire.failure_text import encode_failure_header
@@ -251,7 +251,7 @@ def test_a_notifier_takes_no_hold_if_another_has_saved_during_its_look(failed, m
 
     tokens = []
     failed.look("02 21:01")
-    monkeypatch.setattr(notify_looks, "Notifier", Overtaken)
+    monkeypatch.setattr(checks, "Notifier", Overtaken)
 
     assert failed.look("02 21:02") == []
     probe = failed.shell.json("lock", "acquire", "probe", "--timeout", "5")
@@ -400,7 +400,7 @@ def test_a_message_that_the_webhook_does_not_take_is_sent_at_the_next_look(
     receiver.script.extend(script)
     with monkeypatch.context() as patch:
         if "respond within" in cause:
-            patch.setattr(notify_destinations, "WEBHOOK_TIMEOUT_S", 1)
+            patch.setattr(destinations, "WEBHOOK_TIMEOUT_S", 1)
         ran = failed.notify(GORILLA_DEBUG="1")
 
     assert (ran.code, len(receiver.requests)) == (ExitCode.IO, len(script))
@@ -420,7 +420,7 @@ def test_a_failing_or_hanging_command_and_a_full_output_lose_nothing(failed, tmp
     line = f"cd {tmp_path}; . ./script"
     codes = []
     with monkeypatch.context() as patch:
-        patch.setattr(notify_destinations, "COMMAND_TIMEOUT_S", 0.3)
+        patch.setattr(destinations, "COMMAND_TIMEOUT_S", 0.3)
         for script in ("exit 3", "sleep 600"):
             (tmp_path / "script").write_text(script)
             codes.append(failed.shell(*NOTIFY, "-c", line).code)
@@ -450,7 +450,7 @@ def test_a_second_machine_waits_for_the_holder_and_is_silent_only_if_that_has_de
             receiver.may_respond.set()
             first.wait(RUN_S_MAX)
 
-        monkeypatch.setattr(notify_looks, "Notifier", partial(Notifier, sleep=let_first_finish))
+        monkeypatch.setattr(checks, "Notifier", partial(Notifier, sleep=let_first_finish))
         assert receiver.is_hanging.wait(RUN_S_MAX)
         second = failed.notify()
         assert first.returncode == (ExitCode.IO if sent else ExitCode.OK)
@@ -463,7 +463,7 @@ def test_a_lock_that_stays_held_delays_a_message_by_less_than_a_minute(failed, m
     failed.shell.token(failed.checkpoint()["resource"], timeout="3600")
     slept = []
     clock = {"sleep": lambda _: slept.append(15), "monotonic": lambda: sum(slept)}
-    monkeypatch.setattr(notify_looks, "Notifier", partial(Notifier, **clock))
+    monkeypatch.setattr(checks, "Notifier", partial(Notifier, **clock))
 
     ran = failed.notify()
 
@@ -566,7 +566,7 @@ def test_a_miss_names_the_outage_that_another_machine_has_seen(site, monkeypatch
         switch()
 
     def look_from_web_2(minute, *options):
-        monkeypatch.setattr(notify_outages, "wall_clock_now", lambda: began + minute * MINUTE)
+        monkeypatch.setattr(outages, "wall_clock_now", lambda: began + minute * MINUTE)
         home = {"GORILLA_MACHINE": "web-2", "XDG_STATE_HOME": f"{Path.home()}/web-2"}
         site.notify("--outage-after=1h", *options, **home)
 
@@ -628,7 +628,7 @@ def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_
     def look(minute, machine="web-1"):
         monkeypatch.setattr(socket, "gethostname", lambda: machine)
         now = began + timedelta(minutes=minute)
-        monkeypatch.setattr(notify_outages, "wall_clock_now", lambda: now)
+        monkeypatch.setattr(outages, "wall_clock_now", lambda: now)
         ran = site.notify("--deadline", "5" if is_up else "0.1")
         assert (ran.code, ran.out + ran.err) == (0 if is_up else ExitCode.UNAVAILABLE, "")
         return [one["title"] for one in receiver.take()]

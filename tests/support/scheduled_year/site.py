@@ -10,8 +10,8 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from gorilla.cli.jobs.notify_plans import Planner
-from gorilla.cli.jobs.notify_wording import Scope
+from gorilla.cli.jobs.notifier.plans import Planner
+from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
@@ -192,7 +192,7 @@ class Site:
                 scope=Scope("", "http://127.0.0.1"),
                 fetch_changes=lambda _, body=body: body,
                 fetch_counts=lambda: counts,
-            ).plan_look(checkpoint)
+            ).plan_check(checkpoint)
             if plan.messages and not self.can_deliver:
                 self.reader.seen["failed deliveries"] += 1
                 continue

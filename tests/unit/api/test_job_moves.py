@@ -6,9 +6,9 @@ from urllib.parse import urlencode
 import msgspec
 import pytest
 
-from gorilla.cli.jobs.notify_messages import Message
-from gorilla.cli.jobs.notify_plans import Planner
-from gorilla.cli.jobs.notify_wording import Scope
+from gorilla.cli.jobs.notifier.messages import Message
+from gorilla.cli.jobs.notifier.plans import Planner
+from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.cli.lock.views import format_job_counts, format_job_state
 from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode
@@ -342,7 +342,7 @@ class Notifier:
             scope=Scope("", "https://locks.example"),
             fetch_changes=lambda _since_ms: body,
             fetch_counts=lambda: counts,
-        ).plan_look(self._checkpoint)
+        ).plan_check(self._checkpoint)
         if plan.progress is not None:
             self._checkpoint = msgspec.to_builtins(plan.progress)
         return list(plan.messages)

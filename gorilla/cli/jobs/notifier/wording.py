@@ -1,15 +1,14 @@
 """The words of a notifier's messages about jobs. A node's finding explains each change."""
 
-import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo
 from typing import Final, NamedTuple
-from urllib.parse import quote, urlencode
 from zoneinfo import ZoneInfo
 
 import msgspec
 
-from gorilla.cli.jobs.notify_messages import Change, Entry, Message, Outage
+from gorilla.cli.jobs.notifier.messages import Change, Entry, Message, Outage
+from gorilla.cli.jobs.notifier.scope import Scope, name_scope
 from gorilla.cli.jobs.views import name_machine
 from gorilla.cli.lock.views import describe_job_problem, format_outcome, unset_to_none
 from gorilla.text.quantities import format_count, format_duration
@@ -41,23 +40,6 @@ _NAMED_JOBS_MAX: Final = 8
 _REASONS_MAX: Final = 4
 
 
-class Scope(NamedTuple):
-    """The jobs that a notifier watches, and the web page that shows them."""
-
-    prefix: str
-    page_url: str
-
-    @property
-    def list_url(self) -> str:
-        query = f"?{urlencode({'prefix': self.prefix})}" if self.prefix else ""
-        return f"{self.page_url}/#/jobs{query}"
-
-    def link_job(self, name: str) -> str:
-        # A chat would not take a final full stop or a tilde for a part of the link.
-        path = re.sub(r"~|[._-]$", lambda mark: f"%{ord(mark[0]):X}", quote(name))
-        return f"{self.page_url}/#/lock/{path}"
-
-
 class _Item(NamedTuple):
     """A change as the node sent it, with its finding, and as the message's JSON has it."""
 
@@ -76,10 +58,6 @@ class _Item(NamedTuple):
     @property
     def is_about_machines(self) -> bool:
         return bool(self.finding.machines) and self.change.kind in {"lostStandby", "recovered"}
-
-
-def name_scope(prefix: str) -> str:
-    return f"Jobs below {prefix}" if prefix else "Jobs"
 
 
 def describe_changes(body: JobChangesBody, scope: Scope, outages: Sequence[Outage] = ()) -> Message:

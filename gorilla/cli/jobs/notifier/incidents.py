@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Sequence
 from typing import Final
 
-from gorilla.cli.jobs.notify_messages import Incident
+from gorilla.cli.jobs.notifier.messages import Incident
 from gorilla.cli.jobs.views import WARNING_KINDS
 from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.jobs import JobBody

@@ -6,10 +6,10 @@ from typing import Final
 import msgspec
 
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
-from gorilla.cli.jobs.notify_destinations import Heartbeat
-from gorilla.cli.jobs.notify_looks import Look, Notifier, explain_obstacle
-from gorilla.cli.jobs.notify_outages import OutageReporter
-from gorilla.cli.jobs.notify_state import StateFile
+from gorilla.cli.jobs.notifier.checks import Look, Notifier, explain_obstacle
+from gorilla.cli.jobs.notifier.destinations import Heartbeat
+from gorilla.cli.jobs.notifier.outages import OutageReporter
+from gorilla.cli.jobs.notifier.state_files import StateFile
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.client.errors import Forbidden, GorillaError, RequestRefused

@@ -20,8 +20,8 @@ import msgspec
 
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import current_user
-from gorilla.cli.jobs.notify_messages import Message
-from gorilla.cli.jobs.notify_rendering import render_json, render_subject, render_text
+from gorilla.cli.jobs.notifier.messages import Message
+from gorilla.cli.jobs.notifier.rendering import render_json, render_subject, render_text
 from gorilla.cli.terminal.output import Output
 
 WEBHOOK_TIMEOUT_S: Final = 10.0

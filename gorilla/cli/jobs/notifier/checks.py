@@ -14,16 +14,16 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.cli.jobs.notify_destinations import Destination
-from gorilla.cli.jobs.notify_plans import (
+from gorilla.cli.jobs.notifier.destinations import Destination
+from gorilla.cli.jobs.notifier.plans import (
     CRON_INTERVAL_S,
     Plan,
     Planner,
     RecentOutage,
     UnsavedProgress,
 )
-from gorilla.cli.jobs.notify_state import StateFile
-from gorilla.cli.jobs.notify_wording import Scope
+from gorilla.cli.jobs.notifier.scope import Scope
+from gorilla.cli.jobs.notifier.state_files import StateFile
 from gorilla.client import Client, HeldLock
 from gorilla.client.calls.call import build_read_call, mark_required_feature
 from gorilla.client.errors import (
@@ -201,7 +201,7 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
             interval_s=self.every_s or CRON_INTERVAL_S,
             remind_s=self.remind_s,
         )
-        return planner.plan_look(checkpoint, self.unsaved.value, outage)
+        return planner.plan_check(checkpoint, self.unsaved.value, outage)
 
     def _fetch_checkpoint(self) -> object:
         try:

@@ -6,11 +6,11 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.cli.jobs.notify_destinations import Destination
-from gorilla.cli.jobs.notify_messages import Message
-from gorilla.cli.jobs.notify_plans import RecentOutage
-from gorilla.cli.jobs.notify_state import StateFile
-from gorilla.cli.jobs.notify_wording import name_scope
+from gorilla.cli.jobs.notifier.destinations import Destination
+from gorilla.cli.jobs.notifier.messages import Message
+from gorilla.cli.jobs.notifier.plans import RecentOutage
+from gorilla.cli.jobs.notifier.scope import name_scope
+from gorilla.cli.jobs.notifier.state_files import StateFile
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.client.errors import OutcomeUnknown, RequestRefused, Unavailable
 from gorilla.client.origins import read_machine_name

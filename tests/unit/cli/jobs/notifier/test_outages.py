@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from gorilla.cli.jobs.notify_outages import OutageReporter
+from gorilla.cli.jobs.notifier.outages import OutageReporter
 from gorilla.client.errors import Refusal, Unauthenticated, Unavailable
 
 

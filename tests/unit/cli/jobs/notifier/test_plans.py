@@ -9,10 +9,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from gorilla.cli.jobs.notify_incidents import OPEN_ALARMS_MAX
-from gorilla.cli.jobs.notify_plans import Planner, Progress, RecentOutage, UnsavedProgress
-from gorilla.cli.jobs.notify_rendering import render_json, render_text
-from gorilla.cli.jobs.notify_wording import Scope
+from gorilla.cli.jobs.notifier.incidents import OPEN_ALARMS_MAX
+from gorilla.cli.jobs.notifier.plans import Planner, Progress, RecentOutage, UnsavedProgress
+from gorilla.cli.jobs.notifier.rendering import render_json, render_text
+from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.domain.limits import CHECKPOINT_BYTES_MAX
 from gorilla.wire.job_changes import JobChangeBody, JobChangesBody
 from gorilla.wire.jobs import JobBody, JobFindingBody, JobRunBody
@@ -65,7 +65,7 @@ class Site:
             fetch_changes=fetch_changes,
             fetch_counts=lambda: SimpleNamespace(scheduled=3, problems=problems),
             remind_s=remind_s,
-        ).plan_look(self.checkpoint, **more)
+        ).plan_check(self.checkpoint, **more)
         self.checkpoint = json.loads(msgspec.json.encode(plan.progress))
         for incident in (one for message in plan.messages for one in message.incidents):
             if incident.action == "trigger":

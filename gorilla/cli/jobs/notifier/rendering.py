@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.cli.jobs.notify_messages import Entry, Incident, Message
+from gorilla.cli.jobs.notifier.messages import Entry, Incident, Message
 from gorilla.text.unicode import escape_invisible
 
 TEXT_BYTES_MAX: Final = 3_900

@@ -6,15 +6,15 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from gorilla.cli.jobs.notify_incidents import (
+from gorilla.cli.jobs.notifier.incidents import (
     count_new_problems,
     list_incidents,
     list_reminded_incidents,
     update_alarms,
 )
-from gorilla.cli.jobs.notify_messages import Message, Outage
-from gorilla.cli.jobs.notify_wording import (
-    Scope,
+from gorilla.cli.jobs.notifier.messages import Message, Outage
+from gorilla.cli.jobs.notifier.scope import Scope
+from gorilla.cli.jobs.notifier.wording import (
     describe_changes,
     describe_empty_scope,
     describe_silent_end,
@@ -102,7 +102,7 @@ class Planner(msgspec.Struct, frozen=True, kw_only=True):
     interval_s: float = CRON_INTERVAL_S
     remind_s: float | None = None
 
-    def plan_look(
+    def plan_check(
         self,
         checkpoint: object,
         unsaved: UnsavedProgress | None = None,
@@ -118,7 +118,7 @@ class Planner(msgspec.Struct, frozen=True, kw_only=True):
             old, note = Progress(alarms=old.alarms), _START_OVER_NOTE
         elif ahead_ms > 0:
             return Plan(is_complete=False)  # a new leader's clock is slightly behind
-        new = self._advance(old, body, outage)
+        new = self._advance_progress(old, body, outage)
         messages = self._describe_news(old, new, body, note)
         if self._is_reminder_due(new, body.until_ms):
             new = replace(new, reminded_at=body.until_ms)
@@ -132,7 +132,7 @@ class Planner(msgspec.Struct, frozen=True, kw_only=True):
         is_due = is_urgent or body.problems or old is not saved
         return Plan(messages=messages, progress=new if is_due else None, is_urgent=is_urgent)
 
-    def _advance(
+    def _advance_progress(
         self, old: Progress, body: JobChangesBody, outage: RecentOutage | None
     ) -> Progress:
         now_ms = body.until_ms

@@ -1,0 +1,1 @@
+"""The notifier behind ``gorilla job notify``; the design notes of ``gorilla`` map its files."""
