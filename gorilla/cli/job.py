@@ -33,8 +33,8 @@ def run(cli: CliState, /, *, name: str, schedule: str | None, again: bool) -> in
     run gets one more; the job's limit stays as it is.
 
     The exit code is 0 if the cluster has recorded a success for the due time, now or earlier, and
-    the job's own code if the run fails. It is 1 if a guard, a pause or a run in progress prevents
-    the run, and 75 if the outcome is unknown. It is 4 if this user has no such line here; the
+    the job's own code if the run fails. It is 1 if a guard, a pause or a held lock prevents the
+    run, and 75 if the outcome is unknown. It is 4 if this user has no such line here; the
     message then names the machines that have it.
     """
     from gorilla.cli.crontab.rerun_line import rerun_line  # noqa: PLC0415 - the notifier starts every minute

@@ -5,7 +5,7 @@ import os
 import signal
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -14,10 +14,8 @@ import msgspec
 
 from gorilla.cli.crontab.crontab_lines import Cron, CronLine
 from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, RERUN_VARIABLE, find_daemon
-from gorilla.cli.crontab.guards import find_guard, join_words
-from gorilla.cli.crontab.invocations import Invocation
 from gorilla.cli.crontab.own_line import OwnLine, list_job_lines
-from gorilla.cli.crontab.programs import SETUP_PROGRAMS
+from gorilla.cli.crontab.rerun_records import RunRecords
 from gorilla.cli.crontab.rerun_reports import ReportReceiver, RerunReport, RerunRequest
 from gorilla.cli.crontab.surroundings import (
     Surroundings,
@@ -71,7 +69,9 @@ def _find_line(cli: CliState, name: str, schedule: str | None, cron: Cron | None
         else:
             notes.append(f"The user {own.line.user} has one, in {own.place}.")
     if lines:
-        return _choose_line(name, lines, schedule)
+        own = _choose_line(name, lines, schedule)
+        _refuse_shared_line(name, own, lines_by_name)
+        return own
     missing = f"This user has no converted crontab line for {name} here, so nothing was run."
     sentences = [missing, *notes, _describe_other_places(cli, name, list(lines_by_name))]
     raise CommandError(" ".join(filter(None, sentences)), ExitCode.NOT_FOUND)
@@ -92,6 +92,17 @@ def _choose_line(name: str, lines: Sequence[OwnLine], schedule: str | None) -> O
     heading = f"{PROGRAM}: {name} has {cause} here, so nothing was run."
     code = ExitCode.USAGE if schedule is None else ExitCode.NOT_FOUND
     raise CommandError("\n".join([heading, *choices]), code)
+
+
+def _refuse_shared_line(
+    name: str, own: OwnLine, lines_by_name: Mapping[str, Sequence[OwnLine]]
+) -> None:
+    for other_name, lines in lines_by_name.items():
+        if other_name != name and any(line.place == own.place for line in lines):
+            raise CommandError(
+                f"Nothing was run: {own.place} also starts the job {other_name}. Type only the "
+                f"gorilla cron command of {name}, or give each job a line of its own."
+            )
 
 
 def _read_schedule(own: OwnLine) -> str:
@@ -128,6 +139,7 @@ def _describe_machines(job: JobBody) -> str:
 def _run_line(name: str, own: OwnLine, cron: Cron, *, again: bool) -> RerunReport:
     line = own.line.move_option_to_head() if cron is Cron.CRONIE else own.line
     surroundings = _complete_surroundings(line, cron)
+    records = RunRecords(name, _read_schedule(own), surroundings)
     # A gorilla that does not get the request recognises a start by hand by its TERM.
     added = {} if "TERM" in surroundings.environment else {"TERM": "dumb"}
     with ExitStack() as stack:
@@ -143,8 +155,12 @@ def _run_line(name: str, own: OwnLine, cron: Cron, *, again: bool) -> RerunRepor
         # After Ctrl-C, the shell can end long before gorilla cron has released the lock.
         report = receiver.wait_for_report()
         has_begun = receiver.read_sender_pid() is not None
-    code = code if code >= 0 else 128 - code
-    report = report or _explain_missing_report(name, own, code, has_begun=has_begun)
+    if report is None and has_begun:
+        show = format_command("gorilla job show", [name])
+        text = f"The outcome of {name} is unknown: its start ended without a report. See: {show}"
+        report = RerunReport(text, ExitCode.UNKNOWN)
+    elif report is None:
+        report = records.explain_line(own.invocation, code if code >= 0 else 128 - code)
     if signal.SIGINT in signals and report.code == ExitCode.INTERRUPTED:
         INTERRUPT_HANDLER.ends_by_interrupt = has_controlling_terminal()
     return report
@@ -209,30 +225,3 @@ def _forward_signals(
             if signal.getsignal(number) is not signal.SIG_IGN:
                 undo.callback(signal.signal, number, signal.signal(number, forward))
         yield received
-
-
-def _explain_missing_report(name: str, own: OwnLine, code: int, *, has_begun: bool) -> RerunReport:
-    show = f"For the job's runs, see: {format_command('gorilla job show', [name])}"
-    if has_begun:
-        text = f"The outcome of {name} is unknown: its start ended without a report. {show}"
-        return RerunReport(text, ExitCode.UNKNOWN)
-    ended = f"The line ended with exit code {code}, and reported no start of the job."
-    guard = _name_guard(own.invocation)
-    if guard and code < ExitCode.NOT_EXECUTABLE:
-        cause = f"Its guard, `{guard}`, also applies by hand, and seems to skip the job here."
-        return RerunReport(f"{ended} {cause} {show}", ExitCode.CONFLICT)
-    cause = (
-        "Either the line did not get that far, or it has started the job with an older client, or "
-        "through a program like sudo that clears the variables."
-    )
-    return RerunReport(f"{ended} {cause} {show}", code or ExitCode.UNKNOWN)
-
-
-def _name_guard(invocation: Invocation) -> str:
-    """Return the condition before ``gorilla``; any program other than a setup step may be one."""
-    if guard := find_guard([*invocation.before, invocation.own]):
-        return guard.condition
-    for command in invocation.before:
-        if command.arguments and command.program not in SETUP_PROGRAMS:
-            return join_words(command)
-    return ""

@@ -58,7 +58,8 @@ def pop_rerun_request(name: str) -> RerunRequest | None:
         request = msgspec.convert(json.loads(os.environ.pop(RERUN_VARIABLE)), RerunRequest)
     except ValueError as error:
         raise CommandError(f"{RERUN_VARIABLE} is only for gorilla job run; unset it.") from error
-    if request.name != name:
+    # After su, or in a container, the pipe is out of reach; this is then a plain start by hand.
+    if request.name != name or not os.access(request.directory, os.W_OK, effective_ids=True):
         return None
     for variable in request.added_variables:
         os.environ.pop(variable, None)
@@ -92,9 +93,10 @@ class _Rerun:
         self._name = job.options.resource
         self._again = again
         self._start: Recurrence = replace(job.options.once["schedule"], is_explicit=True)
-        # Each acquire reads ``once`` anew, so one guard process serves all of them.
+        # Each acquire reads ``once`` anew, so one guard process serves all of them. None waits:
+        # that would leave a raised limit stored, and could follow another person's repeat.
         self._options = replace(
-            job.options, once={"schedule": self._start}, quiet=False, is_mailed=False
+            job.options, once={"schedule": self._start}, wait=0, quiet=False, is_mailed=False
         )
         self._limit_to_restore = 0
         self._before: JobBody | None = None

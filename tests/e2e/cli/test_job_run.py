@@ -1,6 +1,7 @@
 """``gorilla job run`` as a process, with a crontab's real lines, a real shell and a real node."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -153,9 +154,11 @@ def test_a_job_without_a_limit_gets_none(machine):
 def test_a_guard_and_a_pause_prevent_the_run(machine):
     machine.schedule("test -e primary || exit 0; gorilla cron held -c 'exit 5' || echo alert")
 
-    guarded = machine.run("gorilla job run held")
     (machine.home / "primary").touch()
     failed = machine.run("gorilla job run held")
+    (machine.home / "primary").unlink()
+    guarded = machine.run("gorilla job run held")
+    (machine.home / "primary").touch()
     machine.run_connected("gorilla job pause held --for 1h --reason upgrade")
     paused = machine.run("gorilla job run held --again")
 
@@ -201,13 +204,86 @@ def test_a_redirection_outside_the_quotes_empties_no_file(machine):
     assert (machine.home / "dump").read_text() == "old"
 
 
-def test_a_start_that_can_not_report_is_no_success(machine):
-    machine.schedule("env -u _GORILLA_RERUN gorilla cron silent -c 'echo ran'")
+def test_a_line_that_also_starts_another_job_is_not_run(machine):
+    machine.schedule("gorilla cron main -c 'echo main; exit 5' || gorilla cron spare -c 'echo b'")
+
+    code, out, err = machine.run("gorilla job run spare")
+
+    assert (code, out) == (ExitCode.USAGE, "")
+    assert "also starts the job main" in err
+
+
+def test_a_held_lock_prevents_the_run_and_the_limit_stays(machine):
+    machine.schedule("gorilla cron busy --and busy-disk --attempts 1 --wait 20 -c 'exit 5'")
+    machine.run("gorilla job run busy")
+    machine.run_connected("gorilla lock acquire busy-disk --timeout 10")
+
+    code, _, err = machine.run("gorilla job run busy")
+
+    assert (code, "busy-disk" in err) == (ExitCode.CONFLICT, True)
+    assert machine.list_outcomes("busy") == ["failed"]
+    assert machine.get_job("busy")["schedules"][0]["attempts"] == 1
+
+
+def test_a_line_with_its_own_owner_does_not_run_twice_at_once(machine):
+    machine.schedule("gorilla cron owned --owner nightly -c ./work")
+    machine.install("work", "true")
+    machine.run("gorilla job run owned")
+    machine.install("work", f"[ -e began ] && exit 9; {WAIT_FOR_GO}")
+    first = machine.start("gorilla job run owned --again")
+    try:
+        until((machine.home / "began").exists, "the job runs")
+        second = machine.run("gorilla job run owned --again")
+    finally:
+        (machine.home / "go").touch()
+
+    assert (second[0], ended(first).returncode) == (ExitCode.CONFLICT, 0)
+
+
+def test_the_cluster_gives_the_outcome_of_a_start_that_can_not_report(machine):
+    machine.schedule("test -d . && env -u _GORILLA_RERUN gorilla cron silent -c ./work || true")
+    machine.install("work", "exit 5")
+    failed = machine.run("gorilla job run silent")
+    machine.install("work", "echo ran")
 
     code, out, err = machine.run("gorilla job run silent")
 
-    assert (code, out) == (ExitCode.UNKNOWN, "ran\n")
+    assert (failed[0], code, out) == (5, 0, "ran\n")
+    assert "silent succeeded on " in err
+    assert "guard" not in failed[2] + err
     assert "warning" not in err, "it is still a start by hand"
+
+
+def test_a_start_that_can_not_report_gets_no_further_attempt(machine):
+    machine.schedule("test -d . && env -u _GORILLA_RERUN gorilla cron spent --attempts 1 -c false")
+    machine.run("gorilla job run spent")
+
+    code, _, err = machine.run("gorilla job run spent")
+
+    assert (code, machine.list_outcomes("spent")) == (ExitCode.CONFLICT, ["failed"])
+    assert "no new run" in err
+    assert "has no attempt left" in err
+
+
+def test_without_a_report_or_the_cluster_the_outcome_is_unknown(machine):
+    start = "env -u _GORILLA_RERUN GORILLA_ENDPOINTS=$REAL gorilla cron unseen -c 'echo ran'"
+    variables = f"REAL={machine.url}\nGORILLA_ENDPOINTS=ftp://invalid"
+    machine.schedule(f"test -d . && {start}", variables=variables)
+
+    assert machine.run("gorilla job run unseen")[:2] == (ExitCode.UNKNOWN, "ran\n")
+
+
+def test_a_start_that_may_not_open_the_pipe_still_runs_the_job(machine):
+    if os.geteuid() != 0 or not shutil.which("setpriv", path="/usr/bin:/bin"):
+        pytest.skip("this machine lacks root or setpriv, which give the pipe to another user")
+    # Root without its capabilities, like the user of su, can't enter another user's directory.
+    machine.install("other", 'chown 1 "$TMPDIR"/*; exec setpriv --bounding-set -all "$@"')
+    (machine.home / "tmp").mkdir()
+    machine.schedule("./other gorilla cron as-other -c 'echo ran'", variables="TMPDIR=tmp")
+
+    code, out, err = machine.run("gorilla job run as-other", TMPDIR=str(machine.home / "tmp"))
+
+    assert (code, out) == (0, "ran\n"), err
 
 
 def test_ctrl_c_stops_the_job_and_the_outcome_is_printed(machine):
