@@ -164,7 +164,8 @@ _LeaveGroupFlag = Annotated[
     bool,
     Meta(
         description="true: if the lock was granted in a group, it leaves that group, whose "
-        "extension and release then no longer affect it. Not with keepToken. Default: false.",
+        "extension and release then no longer affect it. Not with keepToken, and not in the "
+        "extension of a whole group. Needs cluster version 7. Default: false.",
     ),
     ParsedBy(parse_json_bool),
 ]
@@ -309,17 +310,13 @@ class AcquireAnyBody(_LockRequest, frozen=True):
     """The names of the locks, each only once; the first free lock is granted."""
 
 
-class ExtendGroupBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A request to extend several locks that were granted together."""
+class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to extend a lock, or several that were granted together."""
 
+    # Both routes share this body, because generated clients have a class of its name.
     timeout: RequestedSeconds
     owner: Annotated[Owner, ParsedBy(parse_optional_owner)] | UnsetType | None = UNSET
     keep_token: _KeepTokenFlag | UnsetType = UNSET
-
-
-class ExtendBody(ExtendGroupBody, frozen=True, kw_only=True):
-    """A request to extend a lock."""
-
     leave_group: _LeaveGroupFlag | UnsetType = UNSET
 
 

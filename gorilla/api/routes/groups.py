@@ -23,7 +23,7 @@ from gorilla.domain.access import Right
 from gorilla.domain.outcomes import NotFound, ReleasedAll, RenewedAll
 from gorilla.service.access.rights import UNRESTRICTED_CALLER, Caller
 from gorilla.service.replication.submission import IdempotencyKey
-from gorilla.wire.lock_requests import ExtendGroupBody, GroupBody
+from gorilla.wire.lock_requests import ExtendBody, GroupBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 
 _GROUP_PATH: Final = "/api/v1/groups/{group}"
@@ -46,7 +46,7 @@ class GroupRoutes(RouteGroup):
         _GROUP_PATH,
         "extendGroup",
         _HOLDER_PERMISSION,
-        body=ExtendGroupBody,
+        body=ExtendBody,
         example={"timeout": 60, "owner": "worker-1"},
         links=GROUP_LINKS,
         problems=(
@@ -64,6 +64,7 @@ class GroupRoutes(RouteGroup):
         timeout_ms: int,
         owner: str | None,
         keep_token: bool | None,
+        leave_group: bool | None,
         key: IdempotencyKey | None,
     ) -> GroupBody:
         """Extend several locks at once.
@@ -75,6 +76,9 @@ class GroupRoutes(RouteGroup):
         Returns:
             The locks are extended, and have new tokens unless keepToken is true.
         """
+        if leave_group:
+            call.errors.add("leaveGroup", "is for one lock: extend that lock by its own token")
+            call.errors.raise_if_any()
         await self._authorise_group(call.caller, group)
         outcome = await self._locks.renew_all(
             group,

@@ -14,7 +14,7 @@ from gorilla.client.calls.call import (
     reject_mismatched_responses,
 )
 from gorilla.client.calls.locks import LOCKS_PATH, build_acquire_call, is_requested_grant
-from gorilla.wire.lock_requests import AcquireAllBody, ExtendGroupBody, GroupBody
+from gorilla.wire.lock_requests import AcquireAllBody, ExtendBody, GroupBody
 from gorilla.wire.names import to_nfc
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ def extend(
     group: str, timeout_s: float, owner: str | None = None, key: str | None = None
 ) -> Call[GroupBody]:
     """Extend a group's remaining locks to ``timeout_s`` from now; all get new tokens."""
-    body = ExtendGroupBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
+    body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
     return build_write_call(
         "PUT", _group_path(group), decoder(GroupBody), body, key=key, is_for_hold=True
     )

@@ -379,7 +379,7 @@ class HoldExtender:
             hold.confirmed(kind.secrets[0], kind.left_s, outcome.sent_s)
             self.unanswered, self.group_timeout_s_min = None, 0.0
             if len(kind.locks) != self._size and hold.is_held:
-                # One lock of the group was force-released, so the group as a whole is lost.
+                # One lock was force-released or taken over, so the group as a whole is lost.
                 hold.lose(LossReason.NOT_FOUND)
                 hold.check(self.requester.now_s())
             return True

@@ -10,7 +10,8 @@ Two valid history times in the wrong order are swapped, as no schema can require
 can a schema require that a save with an outcome also releases, or that the header with the UTC
 offset agrees with the time zone; that header is removed. Nor that a machine which leaves a job is
 the one in the header; both are replaced. A node reads a job's headers only with a label or a
-schedule, so a request with an invalid header gets one.
+schedule, so a request with an invalid header gets one. The extensions of a lock and of a group
+share their schema, but only a lock can leave its group.
 
 The schema of a name covers what all names have in common. Invisible characters, which new locks
 reject, are removed from valid names here. So is whatever makes a new prefix or owner look like a
@@ -50,6 +51,7 @@ WAIT_S_MAX = 0.02
 KEY = "Idempotency-Key"
 MEMBERSHIP_PATHS = ("/api/v1/cluster/members", "/api/v1/cluster/leader")
 POLICIES = "/api/v1/policies"
+GROUP = "/api/v1/groups/{group}"
 JOB = "/api/v1/jobs/{resource}"
 LEAVE = f"{JOB}/leave"
 DISMISS = f"{JOB}/machines/{{machine}}"
@@ -81,6 +83,7 @@ def before_call(context, case, **kwargs):
         ][0]
     adjust_job_headers(case)
     adjust_departure(case)
+    adjust_group_extension(case)
     query = case.query or {}
     if case.path.startswith(MEMBERSHIP_PATHS) and query.get("dry_run", False) in (False, "false"):
         case.query = {**query, "dry_run": "true"}
@@ -129,6 +132,13 @@ def adjust_departure(case) -> None:
         case.headers = {**(case.headers or {}), MACHINE_HEADER: "web-1"}
     if case.path == DISMISS and is_valid_name((case.query or {}).get("schedule")):
         case.query = {**case.query, "schedule": PROSE_FORMAT_EXAMPLES["schedule"][1]}
+
+
+def adjust_group_extension(case) -> None:
+    """Turn off leaveGroup in a group's extension, unless the schema forbids it already."""
+    body = case.body if case.path == GROUP and isinstance(case.body, dict) else {}
+    if body.get("leaveGroup") is True and body.get("keepToken") is not True:
+        case.body = {**body, "leaveGroup": False}
 
 
 def is_valid_name(text: object) -> bool:

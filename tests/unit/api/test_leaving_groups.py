@@ -4,7 +4,9 @@ import asyncio
 
 import pytest
 
+from gorilla.domain.access import Right
 from gorilla.domain.versions import LEAVE_GROUP_LEVEL
+from tests.support.api.access import grant, guarded_api
 from tests.support.api.direct import ask, request_json
 from tests.support.domain.builders import raised, reloaded
 from tests.support.service.node import Node, on_virtual_time
@@ -136,10 +138,31 @@ async def test_a_refused_extension_leaves_the_token_and_the_group_unchanged(vers
 
 
 @on_virtual_time
-async def test_the_extension_of_a_whole_group_refuses_the_field():
+async def test_a_whole_group_cannot_leave():
     node = Node(table=raised())
     group, _ = await acquire_group(node)
 
     refused = await ask(node, "PUT", group, **LEAVE)
 
     assert [error["field"] for error in refused.json["errors"]] == ["leaveGroup"]
+    await request_json(node, "PUT", group, **LEAVE | {"leaveGroup": False})
+
+
+async def test_leaving_a_group_needs_the_right_on_that_lock_alone():
+    async with guarded_api(node=Node(table=raised())) as api:
+        await api.allow("both", grant(Right.LOCK))
+        for lock in ("a", "b"):
+            await api.allow(f"only-{lock}", grant(Right.LOCK, prefixes=(lock,)))
+        request = {"resources": ["a", "b"], **WORKER}
+        group = (await api.ask("both", "POST", "/api/v1/locks", json=request)).json
+        lock = f"/api/v1/locks/a/{group['locks'][0]['token']}"
+
+        callers = (None, "only-b", "only-a")
+        statuses = [(await api.ask(who, "PUT", lock, json=LEAVE)).status for who in callers]
+        released = await api.ask("only-b", "DELETE", f"/api/v1/groups/{group['group']}")
+
+        assert (statuses, released.status) == ([401, 403, 200], 204)
+        assert held_locks(api.node) == ["a"]
+        # The lock still belongs to the identity that acquired it.
+        assert (await api.acquire("only-a", "a", "worker")).json["code"] == "lock_held"
+        assert (await api.acquire("both", "a", "worker")).json["repeated"]

@@ -29,6 +29,7 @@ from tests.support.api.server import dependencies
 from tests.support.selection import examples
 from tests.support.service.membership import MemoryMembership
 from tests.support.service.node import Node
+from tests.support.tree import ROOT
 
 Schema = dict[str, Any]
 
@@ -223,3 +224,26 @@ def test_stream_events_form_one_schema_discriminated_by_type():
     assert {one["$ref"] for one in stream["oneOf"]} == set(
         stream["discriminator"]["mapping"].values()
     )
+
+
+def generated_names(whole: Schema) -> set[str]:
+    """Return the schemas' names, and each operation with the schemas of its body and result."""
+    names = {f"schema {name}" for name in whole["components"]["schemas"]}
+    for path in whole["paths"].values():
+        for operation in path.values():
+            names.add(f"operation {operation['operationId']}")
+            for part, message in {
+                "body": operation.get("requestBody", {}),
+                **operation["responses"],
+            }.items():
+                schema = message.get("content", {}).get("application/json", {}).get("schema", {})
+                if "$ref" in schema:
+                    name = schema["$ref"].rpartition("/")[2]
+                    names.add(f"operation {operation['operationId']} {part} {name}")
+    return names
+
+
+def test_a_regenerated_client_keeps_the_names_of_its_released_classes_and_methods():
+    _comment, *released = (ROOT / "tests/released/openapi-names.txt").read_text().splitlines()
+
+    assert set(released) - generated_names(document()) == set()

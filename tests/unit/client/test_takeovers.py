@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.client.errors import OutcomeUnknown
+from gorilla.client.errors import LockLost, OutcomeUnknown
 from gorilla.domain.versions import LEAVE_GROUP_LEVEL
 from tests.support.api.direct import ask, request_json
 from tests.support.client.memory import Fate, MemoryClient, holders
@@ -66,4 +66,18 @@ async def test_no_work_starts_while_it_is_unknown_whether_the_lock_has_left_its_
     client.io.fate = lambda _call: Fate.SERVED
     async with client.lock("a", timeout=600, **WORKER) as held:
         await release_late(client, group)
+        await held.status()
+
+
+@pytest.mark.parametrize("next_call", ["extend", "release"])
+@on_virtual_time
+async def test_a_holder_that_is_still_alive_learns_that_a_lock_has_left_its_group(next_call):
+    node = Node(table=raised())
+    former, successor = MemoryClient(node), MemoryClient(node)
+    group = await former.locks(["a", "b"], timeout=30, **WORKER).acquire()
+
+    async with successor.lock("a", timeout=30, **WORKER) as held:
+        with pytest.raises(LockLost):
+            await getattr(group, next_call)()
+
         await held.status()
