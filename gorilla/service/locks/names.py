@@ -1,7 +1,7 @@
 """Validation of lock names, and lookup of the Unicode spelling under which a lock is stored.
 
 Any two names must be visually distinguishable. docs/adr/0021-names-that-look-alike.md explains why
-each character is refused or allowed.
+some invisible characters are refused, and others allowed.
 
 The table compares names exactly. So a command names a lock in NFC, whatever the caller wrote, and
 all forms of a name are one lock. Earlier releases stored names unnormalised. Such a lock stays in
