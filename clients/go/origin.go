@@ -10,7 +10,7 @@ import (
 	"sync"
 )
 
-// The limits of gorilla/wire/job_origins.py, in characters.
+// The limits of gorilla/wire/job_provenance.py, in characters.
 const (
 	machineLengthMax     = 128
 	userLengthMax        = 64

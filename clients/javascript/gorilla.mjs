@@ -521,7 +521,7 @@ async function scheduleRequest(options) {
 }
 
 /** The headers that say where a job's start comes from, and what the job does. Nodes before 0.6 ignore them. */
-async function originHeaders(description) {
+async function provenanceHeaders(description) {
   // A page sends no header unasked, because a proxy's list of headers for CORS would lack it.
   const os = globalThis.document ? undefined : await nodeModule("node:os").catch(() => undefined);
   const headers = {
@@ -1543,7 +1543,7 @@ export class Gorilla {
     if ("session" in options && !("owner" in options)) throw new TypeError("session: needs the session's owner");
     Object.assign(options, await scheduleRequest(options));
     if ("schedule" in options || "onceFor" in options) {
-      options.headers = { ...options.headers, ...(await originHeaders(options.description)) };
+      options.headers = { ...options.headers, ...(await provenanceHeaders(options.description)) };
       delete options.description; // the other options become fields of the body
     } else if ("description" in options) {
       throw new TypeError("description: needs a schedule or a label; other locks have a reason");

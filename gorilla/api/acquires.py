@@ -13,8 +13,8 @@ from gorilla.api.fingerprints import (
     OWNER_AND_REST_REGEX,
     is_cacheable_rest,
 )
-from gorilla.api.job_origins import read_origin
-from gorilla.domain.commands import DueTime, StartOrigin, StartTerms
+from gorilla.api.job_provenance import read_provenance
+from gorilla.domain.commands import DueTime, Provenance, StartTerms
 from gorilla.domain.state.results import RunHistory
 from gorilla.service.jobs.calendar import ScheduleError
 from gorilla.service.jobs.starts import ScheduledJobStart, describe_sharing
@@ -67,7 +67,7 @@ class ParsedAcquire(msgspec.Struct):
     due: DueTime | None = None
     start_terms: StartTerms | None = None
     schedule_warning: str = ""
-    origin: StartOrigin | None = None
+    provenance: Provenance | None = None
 
 
 class AcquireRequestParser:
@@ -82,17 +82,17 @@ class AcquireRequestParser:
         self._schedule_lock = FairLock()
 
     async def add_period_or_due_time(self, call: ApiCall, parsed: ParsedAcquire) -> None:
-        """Add the origin, and the period or the due time, to an acquire for run-once work."""
+        """Add the provenance, and the period or the due time, to an acquire for run-once work."""
         if parsed.start is None:
-            parsed.origin = read_origin(call)
+            parsed.provenance = read_provenance(call)
             parsed.period_s = call.parse_header(PERIOD_HEADER, parse_period_header, 0)
             return
         is_explicit = bool(call.parse_header(START_HEADER, parse_start_header, ""))
-        parsed.origin = read_origin(call, is_explicit=is_explicit)
+        parsed.provenance = read_provenance(call, is_explicit=is_explicit)
         start = replace(
             parsed.start,
             owner=parsed.holder,
-            machine=parsed.origin.machine,
+            machine=parsed.provenance.machine,
             is_explicit=is_explicit,
             utc_offset_minutes=call.parse_header(UTC_OFFSET_HEADER, parse_utc_offset_minutes, None),
         )
@@ -129,10 +129,10 @@ class AcquireRequestParser:
 
     def warn_refused_start(self, parsed: ParsedAcquire) -> str:
         """Return the warnings for a start that the table has recorded, and then refused."""
-        if parsed.due is None or parsed.origin is None:
+        if parsed.due is None or parsed.provenance is None:
             return ""
         # Two users start at the same moment, so only the table's order shows who came second.
-        sharing = describe_sharing(self._runs_of(parsed), parsed.due, parsed.origin)
+        sharing = describe_sharing(self._runs_of(parsed), parsed.due, parsed.provenance)
         return f"{parsed.schedule_warning} {sharing}".strip()
 
     def _runs_of(self, parsed: ParsedAcquire) -> RunHistory | None:

@@ -38,7 +38,7 @@ _SOURCE_QUERY: Final = ArgumentSource.QUERY
 _SOURCE_IDEMPOTENCY_KEY: Final = ArgumentSource.KEY
 
 
-class HandlerGuard(Protocol):
+class HandlerGate(Protocol):
     """Runs a call's handler only while the caller's credential is valid."""
 
     def is_valid(self, route: Route) -> bool: ...
@@ -57,7 +57,7 @@ class ApiCall:
         query_text: The query string, still percent-encoded.
         headers: The request headers; an operation of a batch has none.
         caller: The authenticated caller; ``UNRESTRICTED_CALLER`` while access is open.
-        guard: Runs the handler if access is enforced for this call; otherwise None.
+        gate: Runs the handler if access is enforced for this call; otherwise None.
         buffered_body: The body if it has arrived in full, or else None.
         content: The body, once it has been read.
         replayed: Whether the outcome is that of an earlier request with the same key.
@@ -78,7 +78,7 @@ class ApiCall:
         "closes_connection",
         "content",
         "errors",
-        "guard",
+        "gate",
         "headers",
         "query_text",
         "replayed",
@@ -101,7 +101,7 @@ class ApiCall:
         self.query_text = query
         self.errors = ValidationErrors()
         self.caller = UNRESTRICTED_CALLER
-        self.guard: HandlerGuard | None = None
+        self.gate: HandlerGate | None = None
         self.buffered_body = request.body
         self.content = b""
         self.replayed = self.closes_connection = False
@@ -121,8 +121,8 @@ class ApiCall:
             arguments = await self._parse_arguments()
             result: HandlerResult = await (
                 route.handler(self, *arguments)
-                if self.guard is None
-                else self.guard.run_handler(self, arguments)
+                if self.gate is None
+                else self.gate.run_handler(self, arguments)
             )
         except ProblemError as problem:
             if self.replayed:
@@ -289,7 +289,7 @@ class ApiCall:
 
     def has_lost_credential(self) -> bool:
         """Return whether access is enforced, and the caller's credential is no longer valid."""
-        return self.guard is not None and not self.guard.is_valid(self.route)
+        return self.gate is not None and not self.gate.is_valid(self.route)
 
     def unwrap_replayed(self, outcome: object) -> object:
         """Strip the ``Replayed`` wrapper from an outcome, and mark the response as replayed."""

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from gorilla.client.errors import make_type_error
 from gorilla.client.name_warnings import warn_if_suspicious_label, warn_once
-from gorilla.client.origins import build_origin_headers
 from gorilla.client.periods import (
     describe_zone_doubt,
     label_of,
@@ -20,8 +19,9 @@ from gorilla.client.periods import (
     to_seconds,
     zone_name,
 )
+from gorilla.client.provenance import build_provenance_headers
 from gorilla.text.quantities import HOUR_S, MINUTE_S
-from gorilla.wire.job_origins import JobOrigin
+from gorilla.wire.job_provenance import JobProvenance
 from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 from gorilla.wire.schedules import (
     ATTEMPTS_MAX,
@@ -43,15 +43,15 @@ class Recurrence(Struct, frozen=True, kw_only=True):
 
     A label (``once_for``) stays among the caller's options, and has neither a period nor fields
     here. The command line may pass an instance as ``schedule``, to an acquire or to
-    ``jobs.register``, after it has replaced ``origin``. With a label or a period, it passes only
-    the option ``description``.
+    ``jobs.register``, after it has replaced ``provenance``. With a label or a period, it passes
+    only the option ``description``.
 
     Attributes:
         zone: The time zone, or None for this machine's zone.
         schedule_fields: The fields of a request that are the same at each start.
         started_at: The job's start time, or None to use the time of each acquire.
         is_explicit: Whether the user gave the start time.
-        origin: What each request says about itself. An empty machine or user is read from this
+        provenance: What each request says about itself. An empty machine or user is read from this
             process when the request is made.
 
     """
@@ -61,7 +61,7 @@ class Recurrence(Struct, frozen=True, kw_only=True):
     schedule_fields: dict[str, Any]
     started_at: datetime | None
     is_explicit: bool
-    origin: JobOrigin = JobOrigin()
+    provenance: JobProvenance = JobProvenance()
 
     @property
     def is_plain_label(self) -> bool:
@@ -90,7 +90,7 @@ class Recurrence(Struct, frozen=True, kw_only=True):
 
     def build_headers(self) -> dict[str, str]:
         """Return the headers of this start's requests."""
-        headers = build_origin_headers(self.origin)
+        headers = build_provenance_headers(self.provenance)
         if self.period_s is not None:
             return headers | {PERIOD_HEADER: str(self.period_s)}
         if self.is_explicit:
@@ -122,7 +122,7 @@ def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
     """
     if isinstance(parsed := options.get("schedule"), Recurrence):
         del options["schedule"]
-        return replace(parsed, origin=_pop_description(options, parsed.origin))
+        return replace(parsed, provenance=_pop_description(options, parsed.provenance))
     _validate_combination({name for name, value in options.items() if value is not None})
     warn_if_suspicious_label(options.get("once_for"))
     fields = {
@@ -147,14 +147,14 @@ def pop_and_parse_recurrence(options: dict[str, Any]) -> Recurrence:
         schedule_fields=fields,
         started_at=started_at,
         is_explicit=started_at is not None,
-        origin=_pop_description(options, JobOrigin()),
+        provenance=_pop_description(options, JobProvenance()),
     )
 
 
-def _pop_description(options: dict[str, Any], origin: JobOrigin) -> JobOrigin:
+def _pop_description(options: dict[str, Any], provenance: JobProvenance) -> JobProvenance:
     if (description := options.pop("description", None)) is None:
-        return origin
-    return replace(origin, description=_parse_option("description", description))
+        return provenance
+    return replace(provenance, description=_parse_option("description", description))
 
 
 def _validate_combination(given: set[str]) -> None:

@@ -1,1 +1,1 @@
-"""Durable consensus: PySyncObj with guards against its known faults. Only this package uses it."""
+"""Durable consensus: PySyncObj, which only this package uses, with safeguards for its faults."""

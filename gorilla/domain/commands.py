@@ -214,7 +214,7 @@ class AcquireV5(AcquireV4, frozen=True, tag=62, gc=False):
     terms: StartTerms = StartTerms()
 
 
-class StartOrigin(ReplicatedStruct, frozen=True):
+class Provenance(ReplicatedStruct, frozen=True):
     """What a job's start or registration says about itself; an empty name is unknown."""
 
     machine: Annotated[str, InclusiveBounds(0, limits.MACHINE_CHARS_MAX)] = ""
@@ -231,7 +231,7 @@ class AcquireV6(AcquireV5, frozen=True, tag=71, gc=False):
 
     feature_level: ClassVar[int] = 6
 
-    origin: StartOrigin = StartOrigin()
+    provenance: Provenance = Provenance()
 
 
 AcquireCommand = Acquire | AcquireAll | AcquireV3
@@ -600,7 +600,7 @@ class RegisterJobV6(RegisterJob, frozen=True, tag=72, gc=False):
 
     feature_level: ClassVar[int] = 6
 
-    origin: StartOrigin = StartOrigin()
+    provenance: Provenance = Provenance()
 
 
 class LeaveJob(ReplicatedStruct, frozen=True, tag=73):

@@ -94,7 +94,7 @@ FAILURE_TEXTS_LEVEL: Final = 5
 JOB_PAUSES_LEVEL: Final = 5
 """From this level on, a job can be paused."""
 
-JOB_ORIGINS_LEVEL: Final = 6
+JOB_PROVENANCE_LEVEL: Final = 6
 """From this level on, a job records the machines, users and description that its clients state, a
 machine can leave a schedule, and no rule takes a registration for a start."""
 

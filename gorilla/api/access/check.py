@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Final
 
-from gorilla.api.access.credential_guard import CredentialGuard
+from gorilla.api.access.credential_gate import CredentialGate
 from gorilla.api.access.slowdown import FailedAuthSlowdown
 from gorilla.api.calls import ApiCall
 from gorilla.api.declaration import PermissionScope, Route
@@ -109,13 +109,13 @@ class AccessCheck:
     async def _authenticate(
         self, call: ApiCall, credential: Credential | None, *, is_enforced: bool
     ) -> tuple[Identity, str]:
-        """Like :meth:`_identify`, and guard the call's handler if access is enforced."""
+        """Like :meth:`_identify`, and gate the call's handler if access is enforced."""
         # Read before any wait: the connection may be gone afterwards.
         tls = _tls_connection(call) if isinstance(credential, ClientCertificate) else None
         identity, why = await self._identify(call, credential, is_enforced=is_enforced)
         if is_enforced:
             needs_read_barrier = call.buffered_body is None and _is_irreversible(call.route)
-            call.guard = CredentialGuard(
+            call.gate = CredentialGate(
                 self._control, self._proposals, identity, tls, needs_read_barrier
             )
         return identity, why

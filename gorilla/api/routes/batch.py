@@ -61,7 +61,7 @@ class _BatchOperationCall(ApiCall):
         path, query = split_target(operation.path)
         found, segments = router.find(operation.method, path)
         super().__init__(batch.request, found, path, segments, query)
-        self.caller, self.guard = batch.caller, batch.guard
+        self.caller, self.gate = batch.caller, batch.gate
         self.headers = _NO_HEADERS
         self.buffered_body = operation.body
         self._key = operation.key

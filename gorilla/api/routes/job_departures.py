@@ -14,7 +14,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.job_origins import CALLER_HEADER_PARAMETERS, read_origin
+from gorilla.api.job_provenance import CALLER_HEADER_PARAMETERS, read_provenance
 from gorilla.api.parameters import text_parameter
 from gorilla.api.routes.results import AUDIT_PARAMETERS
 from gorilla.domain.access import Right
@@ -29,7 +29,7 @@ from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.locks.names import stored_name
 from gorilla.service.pacing import FairLock
 from gorilla.service.replication.submission import IdempotencyKey
-from gorilla.wire.job_origins import MACHINE_HEADER, repair_machine_name
+from gorilla.wire.job_provenance import MACHINE_HEADER, repair_machine_name
 from gorilla.wire.job_requests import DepartureBody, LeaveJobBody
 from gorilla.wire.problems import InvalidFieldsError, ProblemCode as Code, ProblemError
 from gorilla.wire.schedules import split_zone_prefix
@@ -76,8 +76,8 @@ class JobDepartureRoutes(RouteGroup):
             The schedules that were left, and those that have ended.
         """
         call.caller.require(Right.LOCK, resource, owner)
-        origin = read_origin(call)
-        if not origin.machine or origin.machine != repair_machine_name(machine):
+        provenance = read_provenance(call)
+        if not provenance.machine or provenance.machine != repair_machine_name(machine):
             call.errors.add(
                 "machine",
                 f"must be the machine in the header {MACHINE_HEADER}; to remove another machine, "
@@ -85,7 +85,9 @@ class JobDepartureRoutes(RouteGroup):
             )
             raise InvalidFieldsError(call.errors)
         holder = make_holder(owner, call.caller.holder_identity)
-        command = LeaveJob(resource, origin.machine, (), holder, origin.user, by=origin.machine)
+        command = LeaveJob(
+            resource, provenance.machine, (), holder, provenance.user, by=provenance.machine
+        )
         return await self._submit(call, command, schedule, key)
 
     @route(

@@ -12,13 +12,13 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.job_origins import ORIGIN_HEADER_PARAMETERS, read_origin
+from gorilla.api.job_provenance import PROVENANCE_HEADER_PARAMETERS, read_provenance
 from gorilla.domain.access import Right
 from gorilla.domain.commands import DueTime, RegisterJob, RegisterJobV6
 from gorilla.domain.holders import make_holder
 from gorilla.domain.outcomes import Done
 from gorilla.domain.state.results import RunHistory
-from gorilla.domain.versions import JOB_ORIGINS_LEVEL
+from gorilla.domain.versions import JOB_PROVENANCE_LEVEL
 from gorilla.service.jobs.calendar import ScheduleError, get_calendar
 from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.locks.names import stored_name
@@ -44,7 +44,7 @@ class JobRegistrationRoutes(RouteGroup):
         "/api/v1/jobs/{resource}",
         "registerJob",
         RequiredPermission(Right.LOCK, PermissionScope.LOCK, stores_identity=True),
-        headers=ORIGIN_HEADER_PARAMETERS,
+        headers=PROVENANCE_HEADER_PARAMETERS,
         body=RegisterJobBody,
         example={"owner": "cron", "schedule": "0 22 * * *", "timeZone": "Europe/Berlin"},
         problems=(
@@ -91,8 +91,8 @@ class JobRegistrationRoutes(RouteGroup):
             raise InvalidFieldsError(call.errors) from error
         call.errors.raise_if_any()
         command = RegisterJob(lock, holder, due)
-        if replica.table.cluster_version >= JOB_ORIGINS_LEVEL:
-            command = RegisterJobV6(lock, holder, due, read_origin(call))
+        if replica.table.cluster_version >= JOB_PROVENANCE_LEVEL:
+            command = RegisterJobV6(lock, holder, due, read_provenance(call))
         is_repeat = partial(self._locks.is_repeated_request, key)
         async with caller.reserve_job(lock, replica.table.results.runs.items, is_repeat):
             outcome = await self._commands.submit_if_supported(command, key)

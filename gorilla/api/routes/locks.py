@@ -29,7 +29,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.job_origins import ORIGIN_HEADER_PARAMETERS
+from gorilla.api.job_provenance import PROVENANCE_HEADER_PARAMETERS
 from gorilla.api.parameters import (
     CONSISTENCY_PARAMETER,
     OUTER_HOLDS_HEADER_PARAMETER,
@@ -141,7 +141,7 @@ _JOB_ACQUIRE_HEADERS: Final = (
     PERIOD_HEADER_PARAMETER,
     START_HEADER_PARAMETER,
     UTC_OFFSET_HEADER_PARAMETER,
-    *ORIGIN_HEADER_PARAMETERS,
+    *PROVENANCE_HEADER_PARAMETERS,
 )
 
 
@@ -544,7 +544,7 @@ class LockRoutes(RouteGroup):
             period_s=parsed.period_s,
             due=parsed.due,
             start_terms=parsed.start_terms,
-            origin=parsed.origin,
+            provenance=parsed.provenance,
             outer=parsed.outer,
             key=parsed.key,
             hung_up=hung_up,

@@ -176,7 +176,7 @@ def cron(cli: CliState, /, **given: Any) -> int:
     try:
         return run_job(cli, words, options)
     except AttemptsExhausted as error:
-        if not options.once["schedule"].origin.is_crontab:
+        if not options.once["schedule"].provenance.is_crontab:
             raise
         sentence, code = explain_error(error)
         rerun = format_command("gorilla job run", [options.resource])
@@ -262,7 +262,7 @@ def build_cron_job(
     start = replace(
         start,
         is_explicit=start.is_explicit or is_by_hand,
-        origin=replace(start.origin, is_crontab=own is not None),
+        provenance=replace(start.provenance, is_crontab=own is not None),
     )
     options = replace(
         options, once={"schedule": start}, skips_when_paused=True, is_mailed=not is_by_hand

@@ -32,7 +32,7 @@ from gorilla.cli.crontab.time_fields import expand_schedule, identify_schedule
 from gorilla.cli.invocation import CliState
 from gorilla.cli.settings import GlobalOptions, resolve_settings
 from gorilla.client import Client
-from gorilla.client.origins import MACHINE_VARIABLE, read_machine_name
+from gorilla.client.provenance import MACHINE_VARIABLE, read_machine_name
 from gorilla.text.shell import shell_join, shell_quote
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.job_requests import DepartureBody

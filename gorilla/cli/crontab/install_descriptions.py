@@ -8,7 +8,7 @@ from gorilla.cli.crontab.crontab_lines import Cron, CronLine, Crontab, count_byt
 from gorilla.cli.crontab.invocations import find_invocations, is_notifier
 from gorilla.cli.crontab.marks import ACCEPT_MARK
 from gorilla.cli.crontab.shell_words import quote_line
-from gorilla.wire.job_origins import DESCRIPTION_CHARS_MAX
+from gorilla.wire.job_provenance import DESCRIPTION_CHARS_MAX
 
 _DECORATION: Final = "#-=*_~ \t"
 _NO_PROSE_PATTERN: Final = (

@@ -18,8 +18,8 @@ from gorilla.cli.run.commands import RunArguments, build_run_job, run as run_com
 from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.settings import Settings
 from gorilla.cli.terminal.times import wall_clock_now
-from gorilla.client.origins import read_machine_name
 from gorilla.client.periods import parse_zone
+from gorilla.client.provenance import read_machine_name
 from gorilla.wire.schedules import split_zone_prefix
 
 

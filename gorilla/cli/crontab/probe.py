@@ -10,7 +10,7 @@ from gorilla.cli.crontab.options import read_crontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import CliState
 from gorilla.cli.options import LeafCommand
-from gorilla.client.origins import read_machine_name
+from gorilla.client.provenance import read_machine_name
 
 
 class Observation(msgspec.Struct, frozen=True):

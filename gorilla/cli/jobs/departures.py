@@ -11,7 +11,7 @@ from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.invocation import CliState, current_user
 from gorilla.cli.jobs.selection import BY_OPTION, PREFIXES_OPTION, JobCommand, complete_job_names
 from gorilla.cli.options import YES_OPTION, option, selector_option
-from gorilla.client.origins import read_machine_name
+from gorilla.client.provenance import read_machine_name
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import format_command
 from gorilla.values.prefixes import drop_covered_prefixes

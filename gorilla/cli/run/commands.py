@@ -46,8 +46,8 @@ from gorilla.client.errors import (
     Overdue,
     Unavailable,
 )
-from gorilla.client.origins import read_machine_name
-from gorilla.wire.job_origins import repair_machine_name
+from gorilla.client.provenance import read_machine_name
+from gorilla.wire.job_provenance import repair_machine_name
 
 if TYPE_CHECKING:
     from gorilla.cli.run.outage_messages import OutageMessages
@@ -386,8 +386,8 @@ def _parse_run_once(arguments: RunArguments) -> dict[str, Any]:
         raise CommandError("--description goes with --schedule or --once-for or --once-per.")
     if (start := once.get("schedule")) is None:
         return once | {"description": arguments.description}
-    origin = msgspec.structs.replace(start.origin, description=arguments.description)
-    return {"schedule": msgspec.structs.replace(start, origin=origin)}
+    provenance = msgspec.structs.replace(start.provenance, description=arguments.description)
+    return {"schedule": msgspec.structs.replace(start, provenance=provenance)}
 
 
 def _needs_session(given_owner: str | None) -> bool:

@@ -28,7 +28,7 @@ from gorilla.client.errors import (
     Unavailable,
     WaitTimeout,
 )
-from gorilla.client.origins import read_machine_name
+from gorilla.client.provenance import read_machine_name
 
 OUTAGE_GAP_S_MAX: Final = 15 * 60
 """If no start of the job has met the outage for this long, the next one may be another outage."""

@@ -51,7 +51,7 @@ def show(resource: str) -> Call[JobBody]:
 
 
 def register(resource: str, owner: str, options: dict[str, Any], key: str | None) -> Call[None]:
-    from gorilla.client.origins import build_origin_headers  # noqa: PLC0415  slow to load
+    from gorilla.client.provenance import build_provenance_headers  # noqa: PLC0415  slow to load
     from gorilla.client.recurrence import pop_and_parse_recurrence  # noqa: PLC0415  slow to load
 
     recurrence = pop_and_parse_recurrence(options)
@@ -59,18 +59,18 @@ def register(resource: str, owner: str, options: dict[str, Any], key: str | None
     known = {name: fields[name] for name in RegisterJobBody.__struct_fields__ if name in fields}
     body = RegisterJobBody(owner=owner, **known)
     call = build_write_call("PUT", _job_path(resource), decode_empty, body, key=key)
-    call = replace(call, headers=build_origin_headers(recurrence.origin))
+    call = replace(call, headers=build_provenance_headers(recurrence.provenance))
     return mark_required_feature("the registration of jobs", call)
 
 
 def leave(
     resource: str, schedule: str | None, owner: str, key: str | None = None
 ) -> Call[DepartureBody]:
-    from gorilla.client.origins import build_origin_headers, read_machine_name  # noqa: PLC0415  slow to load
-    from gorilla.wire.job_origins import JobOrigin, repair_machine_name  # noqa: PLC0415  slow to load
+    from gorilla.client.provenance import build_provenance_headers, read_machine_name  # noqa: PLC0415  slow to load
+    from gorilla.wire.job_provenance import JobProvenance, repair_machine_name  # noqa: PLC0415  slow to load
 
     machine = repair_machine_name(read_machine_name())
-    headers = build_origin_headers(JobOrigin(machine=machine))
+    headers = build_provenance_headers(JobProvenance(machine=machine))
     body = LeaveJobBody(
         owner=owner, machine=machine, schedule=UNSET if schedule is None else schedule
     )

@@ -73,7 +73,7 @@ class HoldTable(Generic[H]):
         self._is_exclusive = is_exclusive
         self._rows: dict[int, _HoldEntry[H]] = {}
         self._pinned: set[object] = set()
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._unmatched = 0
         """Number of ``__exit__`` calls that could not be matched to a block."""
 
@@ -125,7 +125,7 @@ class HoldTable(Generic[H]):
                 released.
 
         """
-        with self._guard:
+        with self._mutex:
             entered, own = self.holds(AcquiredVia.ENTER), self.holds(AcquiredVia.ENTER, actor=actor)
             if not entered:
                 raise RuntimeError(

@@ -84,12 +84,12 @@ class _RemoteHoldTable:
 
     def __init__(self) -> None:
         self.by_key: dict[tuple[str, str], RemoteHold] = {}
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._sweep_at = 2 * ENDED_HOLDS_MAX
 
     def add(self, keys: LockKeys, remote: RemoteHold, now_s: float) -> None:
         remote.lock_count = len(keys)
-        with self._guard:
+        with self._mutex:
             for key in keys:
                 earlier = self.by_key.pop(key, None)
                 # Under a policy without reuse, another thread's request is another holder's.

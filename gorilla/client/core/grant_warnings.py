@@ -30,7 +30,7 @@ class ShortGrantWarnings:
     """Warns about locks that the cluster grants for less time than requested."""
 
     def __init__(self) -> None:
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._warned: dict[str, None] = {}
 
     def check(
@@ -47,7 +47,7 @@ class ShortGrantWarnings:
         given_s = max(left_s, min(map(_grant_length_s, locks), default=0.0))
         if given_s >= least_s:
             return
-        with self._guard:
+        with self._mutex:
             self._warned[name] = None
             while len(self._warned) > WARNED_LOCK_NAMES_MAX:
                 del self._warned[next(iter(self._warned))]

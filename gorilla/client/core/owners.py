@@ -155,7 +155,7 @@ class ActiveHoldRegistry(Generic[H]):
         self.is_closing = False
         self.is_closed = False
         self._pid = os.getpid()
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._reserved: dict[tuple[str, str], object] = {}
         self._locks: WeakValueDictionary[tuple[str, str], H] = WeakValueDictionary()
         self._sessions: WeakSet[H] = WeakSet()
@@ -185,7 +185,7 @@ class ActiveHoldRegistry(Generic[H]):
             raise ForkedError
         if self.is_closed:
             raise ClosedError
-        with self._guard:
+        with self._mutex:
             taken = [key for key in keys if key in self._reserved or self._is_held(key)]
             if taken:
                 if not is_any or len(taken) == len(keys):
@@ -196,7 +196,7 @@ class ActiveHoldRegistry(Generic[H]):
 
     def is_in_use(self, key: tuple[str, str]) -> bool:
         """Return whether the owner holds or requests a lock."""
-        with self._guard:
+        with self._mutex:
             return key in self._reserved or self._is_held(key)
 
     def _is_held(self, key: tuple[str, str]) -> bool:
@@ -205,7 +205,7 @@ class ActiveHoldRegistry(Generic[H]):
         return held is not None and (not held._is_lost_or_released or held._is_releasing)
 
     def unreserve(self, keys: LockKeys, acquisition: object) -> None:
-        with self._guard:
+        with self._mutex:
             for key in keys:
                 if self._reserved.get(key) is acquisition:
                     del self._reserved[key]
@@ -217,7 +217,7 @@ class ActiveHoldRegistry(Generic[H]):
             ClosedError: The client is being closed, and would no longer release the hold.
 
         """
-        with self._guard:
+        with self._mutex:
             if self.is_closed:
                 raise ClosedError
             for key in keys:
@@ -230,7 +230,7 @@ class ActiveHoldRegistry(Generic[H]):
         """Unregister a hold, unless its release is in flight and will do that at its end."""
         if held._is_releasing:
             return
-        with self._guard:
+        with self._mutex:
             for key in keys:
                 if self._locks.get(key) is held:
                     del self._locks[key]
@@ -238,7 +238,7 @@ class ActiveHoldRegistry(Generic[H]):
                 self._sessions.discard(held)
 
     def find_holds(self, keys: LockKeys) -> list[H]:
-        with self._guard:
+        with self._mutex:
             return [held for key in keys if (held := self._locks.get(key)) is not None]
 
     def is_inside_block(self, keys: LockKeys) -> bool:
@@ -251,11 +251,11 @@ class ActiveHoldRegistry(Generic[H]):
 
     def locks(self) -> list[H]:
         """Return all holds of locks; a group appears once."""
-        with self._guard:
+        with self._mutex:
             return list(dict.fromkeys(self._locks.values()))
 
     def sessions(self) -> list[H]:
-        with self._guard:
+        with self._mutex:
             return list(self._sessions)
 
 

@@ -187,7 +187,7 @@ class EndpointSelector:
 
         """
         self._rng = rng
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._urls = rng.sample(urls, len(urls))
         self._keys_again_s = float("-inf")
         self._places_again_s = float("-inf")
@@ -218,7 +218,7 @@ class EndpointSelector:
         self._move_to_position(url, len(self._urls))
 
     def _move_to_position(self, url: str, place: int) -> None:
-        with self._guard:
+        with self._mutex:
             if url in self._urls:
                 # One assignment, because a signal handler may raise between any two steps.
                 others = [one for one in self._urls if one != url]

@@ -66,7 +66,7 @@ class ClientRuntime(Generic[T]):
         self.late: ClientRuntime[T] | None = None
         """The runtime that releases share after this one was closed, while any is in flight."""
         self.late_users: set[object] = set()
-        self.late_guard = threading.Lock()
+        self.late_mutex = threading.Lock()
 
 
 RuntimeFactory = Callable[[ClientSettings, str, CallWrapper], ClientRuntime[T]]
@@ -107,7 +107,7 @@ class RuntimeProvider(Generic[T]):
         """
         closed, user = self._last, object()
         try:
-            with closed.late_guard:
+            with closed.late_mutex:
                 closed.late_users.add(user)
                 try:
                     late = closed.late = closed.late or self._make()
@@ -115,7 +115,7 @@ class RuntimeProvider(Generic[T]):
                     raise ClosedError from error
             yield late.requester
         finally:
-            with closed.late_guard:
+            with closed.late_mutex:
                 closed.late_users.discard(user)
                 unused = None if closed.late_users else closed.late
                 if unused is not None:

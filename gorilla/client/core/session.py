@@ -116,7 +116,7 @@ class SessionBase(HoldBase):
         wishes: HoldCallbacks,
     ) -> None:
         super().__init__(extension, wanted, owner, keeper, registered, wishes)
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._locks: WeakSet[HoldBase] = WeakSet()
         self._extenders: list[HoldExtender] = []
         """These can release its locks, even those that the program has no reference to."""
@@ -148,7 +148,7 @@ class SessionBase(HoldBase):
 
     def _add_lock(self, held: HoldBase) -> None:
         """Register ``held`` as a lock of this session."""
-        with self._guard:
+        with self._mutex:
             self._locks.add(held)
             self._extenders.append(held._extension)
             if len(self._extenders) > self._sweep_at:
@@ -162,7 +162,7 @@ class SessionBase(HoldBase):
     @override
     def _held_locks(self) -> list[HoldBase]:
         # Return a copy, because other threads may be adding locks.
-        with self._guard:
+        with self._mutex:
             return list(self._locks)
 
     @override

@@ -59,23 +59,23 @@ class InFlightRequest:
         self.is_waiting = is_waiting
         self.is_sent = False
         self.aborted: str | None = None
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._connection: Connection | None = None
 
     def attach(self, connection: Connection) -> None:
-        with self._guard:
+        with self._mutex:
             self._connection = connection
         if self.aborted is not None:
             raise ConnectionAbortedError
 
     def detach(self) -> Connection | None:
         """Detach and return the connection, so that other threads can no longer shut it down."""
-        with self._guard:
+        with self._mutex:
             connection, self._connection = self._connection, None
         return connection
 
     def abort(self, why: str) -> None:
-        with self._guard:
+        with self._mutex:
             self.aborted = self.aborted or why
             if self._connection is not None:
                 self._connection.shut_down()
@@ -103,7 +103,7 @@ class BlockingIo(Io):
         self._pid = os.getpid()
         self._closing = Latch()
         self._is_waiting_over = False
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._resolver = Resolver()
         self._pools: dict[str, ConnectionPool] = {}
         self._probers: dict[str, _LivenessProber] = {}
@@ -167,7 +167,7 @@ class BlockingIo(Io):
         self._closing.set()
         for attempt in self._attempts.copy():
             attempt.abort(CLIENT_CLOSED_MESSAGE)
-        with self._guard:
+        with self._mutex:
             streams, pools = list(self._streams), list(self._pools.values())
         for stream in streams:
             stream.hang_up(CLIENT_CLOSED_MESSAGE)
@@ -202,7 +202,7 @@ class BlockingIo(Io):
             response = self._wait_for_response(endpoint, call, attempt, connection)
             if is_stream and response.status == HTTP_OK:
                 made = _BlockingStream(self, attempt, connection, response)
-                with self._guard:
+                with self._mutex:
                     self._streams.add(made)
                 self.check()
                 stream = made
@@ -254,7 +254,7 @@ class BlockingIo(Io):
             self._stop_probing_for(endpoint, attempt)
 
     def _start_probing(self, endpoint: str, attempt: InFlightRequest) -> None:
-        with self._guard:
+        with self._mutex:
             prober = self._probers.get(endpoint)
             if prober is not None and not prober.is_over.is_set():
                 prober.attempts.add(attempt)
@@ -265,7 +265,7 @@ class BlockingIo(Io):
             ).start()
 
     def _stop_probing_for(self, endpoint: str, attempt: InFlightRequest) -> None:
-        with self._guard:
+        with self._mutex:
             prober = self._probers.get(endpoint)
             if prober is not None and attempt in prober.attempts:
                 prober.attempts.remove(attempt)
@@ -276,13 +276,13 @@ class BlockingIo(Io):
     def _probe(self, endpoint: str, prober: "_LivenessProber") -> None:
         with contextlib.suppress(ClosedError):
             run_now(probe_until_dead(self, endpoint, prober.pause))
-            with self._guard:
+            with self._mutex:
                 prober.is_over.set()
                 for attempt in prober.attempts:
                     attempt.abort(NODE_DEAD_MESSAGE)
 
     def _add_pool(self, endpoint: str) -> ConnectionPool:
-        with self._guard:
+        with self._mutex:
             pool = self._pools.setdefault(
                 endpoint, ConnectionPool(split_endpoint(endpoint), self._resolver)
             )

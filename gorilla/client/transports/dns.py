@@ -94,7 +94,7 @@ class Resolver:
     """
 
     def __init__(self) -> None:
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._lookups: dict[tuple[str, int], Lookup] = {}
         self._demoted: deque[object] = deque(maxlen=DEMOTED_ADDRESSES_MAX)
 
@@ -137,7 +137,7 @@ class Resolver:
     def start_lookup(self, host: str, port: int) -> Lookup:
         """Return the pending lookup of a host, or else start a lookup."""
         key = (host, port)
-        with self._guard:
+        with self._mutex:
             lookup = self._lookups.get(key)
             if lookup is not None:
                 return lookup
@@ -168,7 +168,7 @@ class Resolver:
             listener()
 
     def _forget(self, key: tuple[str, int]) -> None:
-        with self._guard:
+        with self._mutex:
             self._lookups.pop(key, None)
 
 

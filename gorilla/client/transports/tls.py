@@ -32,7 +32,7 @@ class TlsFiles:
 
     def __init__(self, settings: ClientSettings) -> None:
         self._settings = settings
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._state: tuple[object, ...] = ()
         self._context: ssl.SSLContext | None = None
         if any(endpoint.startswith("https:") for endpoint in settings.endpoints):
@@ -41,7 +41,7 @@ class TlsFiles:
     def context(self) -> ssl.SSLContext:
         """Return the context for new connections; connections with another context are outdated."""
         if self._context is None:
-            with self._guard:
+            with self._mutex:
                 if self._context is None:
                     self._state = self._file_state()
                     self._context = make_tls_context(self._settings)
@@ -49,7 +49,7 @@ class TlsFiles:
 
     def reload(self) -> None:
         """Read the files again if they have changed; call this when a request has failed."""
-        with self._guard:
+        with self._mutex:
             if self._context is None or (state := self._file_state()) == self._state:
                 return
             try:

@@ -13,7 +13,7 @@ from gorilla.consensus.formation.actions import AwaitedMember
 from gorilla.consensus.formation.messages import ClusterAnnouncement, Invite
 from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
 from gorilla.consensus.peers.handshake import PeerInfo
-from gorilla.consensus.raft.guards import is_majority
+from gorilla.consensus.raft.safeguards import is_majority
 from gorilla.service.ports import Member, UnformedReason
 
 

@@ -1,1 +1,1 @@
-"""Raft on one node, without I/O: PySyncObj and the guards around it. Begin with ``engine``."""
+"""Raft on one node, without I/O: PySyncObj and the safeguards around it. Begin with ``engine``."""

@@ -16,8 +16,8 @@ from typing import Final
 
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.clock import PauseExcludingClock
-from gorilla.consensus.raft.guards import LogView, is_majority, is_up_to_date
 from gorilla.consensus.raft.library import RaftCore
+from gorilla.consensus.raft.safeguards import LogView, is_majority, is_up_to_date
 from gorilla.consensus.raft.settings import EngineSettings
 
 LEADER_LOST_PRE_VOTE_DELAY_S: Final = (0.02, 0.15)

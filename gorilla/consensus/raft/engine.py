@@ -33,7 +33,7 @@ from gorilla.consensus.raft.election import Election
 from gorilla.consensus.raft.follower import FollowerRole
 from gorilla.consensus.raft.inbox import Inbox
 from gorilla.consensus.raft.leader import CommitNotifier, LeaderRole
-from gorilla.consensus.raft.library import GuardedTransport, RaftCore
+from gorilla.consensus.raft.library import RaftCore, SafeguardedTransport
 from gorilla.consensus.raft.links import ConnectedPeers
 from gorilla.consensus.raft.membership import Membership, MembershipLog, Voters
 from gorilla.consensus.raft.membership_changes import MembershipManager
@@ -51,7 +51,7 @@ _ROUTINE_MESSAGE_TYPES: Final = frozenset(("append_entries", "next_node_idx", "o
 
 
 class Engine:
-    """The Raft state machine of one node: PySyncObj wrapped in Gorilla's safety guards."""
+    """The Raft state machine of one node: PySyncObj wrapped in Gorilla's safeguards."""
 
     def __init__(
         self,
@@ -140,7 +140,7 @@ class Engine:
         committed = self._compactor.replays_to = self.journal.getRaftCommitIndex()
         self._voters = Voters(self._membership_log, me, joining, committed, self.journal.frames)
         others = tuple(self._voters.members.values())
-        self._transport = GuardedTransport(self._handle_library_send)
+        self._transport = SafeguardedTransport(self._handle_library_send)
         self._core = RaftCore(
             me=self.me,
             others=list(others),

@@ -13,14 +13,14 @@ from gorilla.consensus.codec import (
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.ports import BlockingWorkRunner, Message, SendMessage
 from gorilla.consensus.raft.compaction import Compactor, SnapshotPosition
-from gorilla.consensus.raft.guards import (
+from gorilla.consensus.raft.library import FailStopError, RaftCore
+from gorilla.consensus.raft.membership import MembershipLog, decode_membership
+from gorilla.consensus.raft.safeguards import (
     Conflict,
     find_conflict_start,
     reduce_to_heartbeat,
     rewrite_append,
 )
-from gorilla.consensus.raft.library import FailStopError, RaftCore
-from gorilla.consensus.raft.membership import MembershipLog, decode_membership
 from gorilla.consensus.remedies import SET_ASIDE_ADVICE
 from gorilla.consensus.snapshots.format import SnapshotMeta
 from gorilla.consensus.snapshots.shipping import SnapshotInstaller

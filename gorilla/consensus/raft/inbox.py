@@ -8,13 +8,13 @@ from gorilla.consensus.journal.losses import is_missing_data
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
 from gorilla.consensus.raft.follower import FollowerRole
-from gorilla.consensus.raft.guards import VoteCounter, build_term_update
 from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.library import FailStopError, RaftCore
 from gorilla.consensus.raft.membership import RemovedError, Voters
 from gorilla.consensus.raft.offers import SubmittedBatch
 from gorilla.consensus.raft.reads import PendingReads
 from gorilla.consensus.raft.relearning import DataLossRecovery
+from gorilla.consensus.raft.safeguards import VoteCounter, build_term_update
 from gorilla.service.ports import Member, ReadPoint
 
 log = logging.getLogger("gorilla.consensus.inbox")
@@ -41,7 +41,7 @@ class Inbox:
         to_library: DeliverToLibrary,
         on_refused: Callable[[int], None],
     ) -> None:
-        """Replies go to ``send``; messages that pass the guards go to ``to_library``."""
+        """Replies go to ``send``; messages that pass the safeguards go to ``to_library``."""
         self._core = core
         self._election = election
         self._leading = leading

@@ -10,8 +10,7 @@ import msgspec
 from gorilla.consensus.codec import MemberNode
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
-from gorilla.consensus.raft.guards import AckTracker, is_majority
-from gorilla.consensus.raft.library import FailStopError, GuardedTransport, RaftCore
+from gorilla.consensus.raft.library import FailStopError, RaftCore, SafeguardedTransport
 from gorilla.consensus.raft.offers import (
     HELD_BATCHES_MAX,
     NEVER,
@@ -21,6 +20,7 @@ from gorilla.consensus.raft.offers import (
     SubmittedBatch,
 )
 from gorilla.consensus.raft.reads import ReadIndexRounds
+from gorilla.consensus.raft.safeguards import AckTracker, is_majority
 from gorilla.consensus.snapshots.shipping import SnapshotSender
 from gorilla.service.ports import EARLY_BATCH_DELAY_S_MAX, BatchUrgency, Replica
 
@@ -149,7 +149,7 @@ class LeaderRole:
     def __init__(
         self,
         core: RaftCore,
-        transport: GuardedTransport,
+        transport: SafeguardedTransport,
         election: Election,
         shipper: SnapshotSender,
         replica: Replica,

@@ -1,7 +1,7 @@
 """The adapter to PySyncObj. All uses and overrides of its private names are in this module.
 
-PySyncObj is pinned, and its audited sources are identified by hash. The guards around it rely on
-the exact behaviour of its handlers, so another version needs a new audit, not just an upgrade
+PySyncObj is pinned, and its audited sources are identified by hash. The safeguards around it rely
+on the exact behaviour of its handlers, so another version needs a new audit, not just an upgrade
 (docs/adr/0004). The module-level names replaced below are PySyncObj's seams: its journal, its
 snapshot serializer, its clock, its poller, its pickle.
 """
@@ -183,7 +183,7 @@ syncobj.pickle = LogCodec
 syncobj.PIPE_NOTIFIER_ENABLED = False
 
 
-class GuardedTransport(Transport):
+class SafeguardedTransport(Transport):
     """PySyncObj's transport. It is always ready, and routes messages through Gorilla's checks."""
 
     ready = True
@@ -192,7 +192,7 @@ class GuardedTransport(Transport):
         super().__init__(None, None, [])
         self.send = send
         self.deliver: Callable[[Node, Message], None] = self._onMessageReceived
-        """Delivers a message that has passed the guards to PySyncObj."""
+        """Delivers a message that has passed the safeguards to PySyncObj."""
 
     def linked(self, node: Node) -> None:
         """Report ``node`` as connected, so that PySyncObj sends messages to it."""
@@ -220,7 +220,7 @@ class RaftCore(SyncObj):
         timing: RaftTimeouts,
         journal: Journal,
         snapshots: LibrarySnapshots,
-        transport: GuardedTransport,
+        transport: SafeguardedTransport,
         now: Callable[[], float],
         rng: random.Random,
         on_apply: Callable[[int, bytes], int],

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from gorilla.consensus.raft.guards import is_majority
+from gorilla.consensus.raft.safeguards import is_majority
 from gorilla.service.ports import ReadPoint
 
 OnReadPoint = Callable[[ReadPoint | None], None]

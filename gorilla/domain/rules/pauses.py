@@ -9,7 +9,7 @@ from gorilla.domain.outcomes import Done, NotFound, Paused, UnreplayedOutcome
 from gorilla.domain.state.results import JobPause, PausedStart, RunHistory
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import JOB_ORIGINS_LEVEL
+from gorilla.domain.versions import JOB_PROVENANCE_LEVEL
 
 
 def pause_job(state: WorkingState, command: PauseJob) -> UnreplayedOutcome:
@@ -44,7 +44,7 @@ def with_pause(
     starts = [
         PausedStart(one.expression, one.last_due_wall_ms, wall_ms)
         for one in runs.schedules
-        if (one.has_started if cluster_version >= JOB_ORIGINS_LEVEL else one.last_start_wall_ms)
+        if (one.has_started if cluster_version >= JOB_PROVENANCE_LEVEL else one.last_start_wall_ms)
     ]
     is_paused = bool(pauses) and pauses[-1].until_wall_ms == wall_ms
     if is_paused:

@@ -1,14 +1,14 @@
 """The rule that records a job's schedule, and its machine, before their first start."""
 
 from gorilla.domain import limits
-from gorilla.domain.commands import RegisterJob, RegisterJobV6, StartOrigin
+from gorilla.domain.commands import Provenance, RegisterJob, RegisterJobV6
 from gorilla.domain.holders import owner_of
 from gorilla.domain.outcomes import Done, LimitReached, PolicyRefused, PolicyRule, UnreplayedOutcome
 from gorilla.domain.rules import starters
 from gorilla.domain.state.policies import matches_owner_patterns
 from gorilla.domain.state.results import RunHistory, Schedule
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import JOB_ORIGINS_LEVEL
+from gorilla.domain.versions import JOB_PROVENANCE_LEVEL
 
 
 def register_job(state: WorkingState, command: RegisterJob) -> UnreplayedOutcome:
@@ -24,8 +24,8 @@ def register_job(state: WorkingState, command: RegisterJob) -> UnreplayedOutcome
         if runs is not None and len(runs.schedules) >= limits.SCHEDULES_PER_LOCK_MAX:
             return LimitReached("schedules_per_lock_max")
         runs = results.renew_retention(lock, state.now_ms).with_added(_make_schedule(command))
-    if state.cluster_version >= JOB_ORIGINS_LEVEL:
-        runs = _with_origin(runs, command)
+    if state.cluster_version >= JOB_PROVENANCE_LEVEL:
+        runs = _with_provenance(runs, command)
     results.set_runs(lock, runs)
     return Done()
 
@@ -44,8 +44,8 @@ def _make_schedule(command: RegisterJob) -> Schedule:
     )
 
 
-def _with_origin(runs: RunHistory, command: RegisterJob) -> RunHistory:
-    origin = command.origin if isinstance(command, RegisterJobV6) else StartOrigin()
+def _with_provenance(runs: RunHistory, command: RegisterJob) -> RunHistory:
+    provenance = command.provenance if isinstance(command, RegisterJobV6) else Provenance()
     schedule = next(one for one in runs.schedules if one.expression == command.due.expression)
-    schedule = starters.with_registration(schedule, command.due, command.holder, origin)
-    return runs.with_schedule(schedule).with_description(origin.description)
+    schedule = starters.with_registration(schedule, command.due, command.holder, provenance)
+    return runs.with_schedule(schedule).with_description(provenance.description)

@@ -11,7 +11,7 @@ from gorilla.domain.commands import (
     AcquireV5,
     AcquireV6,
     DueTime,
-    StartOrigin,
+    Provenance,
     StartTerms,
 )
 from gorilla.domain.outcomes import AttemptsExhausted, Overdue, StartRefusal
@@ -19,10 +19,10 @@ from gorilla.domain.rules import pauses, results, starters
 from gorilla.domain.state.results import RunHistory, Schedule
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.domain.versions import JOB_ORIGINS_LEVEL, START_TERMS_LEVEL
+from gorilla.domain.versions import JOB_PROVENANCE_LEVEL, START_TERMS_LEVEL
 
 _DEFAULT_TERMS: Final = StartTerms()
-_UNKNOWN_ORIGIN: Final = StartOrigin()
+_UNKNOWN_PROVENANCE: Final = Provenance()
 _HOUR_MS: Final = 3_600_000
 
 
@@ -35,7 +35,7 @@ def with_job_fields(state: WorkingState, command: AcquireV4, request: Waiter) ->
         period_s=command.period_s,
         due_wall_ms=due_wall_ms,
         attempts=terms.attempts,
-        machine=_origin_of(command).machine,
+        machine=_provenance_of(command).machine,
     )
     if not terms.overdue_wall_ms:
         return request
@@ -52,8 +52,8 @@ def _terms_of(command: AcquireV4) -> StartTerms:
     return command.terms if isinstance(command, AcquireV5) else _DEFAULT_TERMS
 
 
-def _origin_of(command: AcquireV4) -> StartOrigin:
-    return command.origin if isinstance(command, AcquireV6) else _UNKNOWN_ORIGIN
+def _provenance_of(command: AcquireV4) -> Provenance:
+    return command.provenance if isinstance(command, AcquireV6) else _UNKNOWN_PROVENANCE
 
 
 # Recording starts
@@ -61,7 +61,7 @@ def _origin_of(command: AcquireV4) -> StartOrigin:
 
 def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> None:
     """Record a request's period, schedule and description, whether or not it gets the lock."""
-    lock, description = request.locks[0], _origin_of(command).description
+    lock, description = request.locks[0], _provenance_of(command).description
     is_described = description or (description is not None and lock in state.results.runs.items)
     if not (request.period_s or command.due or is_described):
         return
@@ -85,8 +85,8 @@ def _with_scheduled_start(
     state: WorkingState, runs: RunHistory, command: AcquireV4, due: DueTime, request: Waiter
 ) -> RunHistory:
     version, holder, wall_ms = state.cluster_version, request.holder, state.wall_ms
-    origin = _origin_of(command) if version >= JOB_ORIGINS_LEVEL else None
-    if origin is not None:
+    provenance = _provenance_of(command) if version >= JOB_PROVENANCE_LEVEL else None
+    if provenance is not None:
         runs = with_schedule_begun(runs, due, holder)
     if version >= START_TERMS_LEVEL:
         known = (_without_future_times(one, due, wall_ms, version) for one in runs.schedules)
@@ -96,7 +96,9 @@ def _with_scheduled_start(
         runs = pauses.with_late_start(runs, due, wall_ms)
     schedules = schedules_after_start(runs, due, holder, version)
     if version >= START_TERMS_LEVEL:
-        schedules = tuple(starters.with_start(x, due, holder, origin, wall_ms) for x in schedules)
+        schedules = tuple(
+            starters.with_start(x, due, holder, provenance, wall_ms) for x in schedules
+        )
     terms = _terms_of(command)
     return replace(runs, schedules=tuple(_with_terms(one, due, terms) for one in schedules))
 
@@ -148,7 +150,7 @@ def schedules_after_start(
             registered_wall_ms=first.registered_wall_ms,
         )
     others = sorted((x for x in runs.schedules if x is not known), key=_last_start)
-    if cluster_version >= JOB_ORIGINS_LEVEL:
+    if cluster_version >= JOB_PROVENANCE_LEVEL:
         others.sort(key=lambda one: one.has_started)
     return (*others, started)[-limits.SCHEDULES_PER_LOCK_MAX :]
 
@@ -170,7 +172,7 @@ def _without_future_times(
     """Replace the times that a wrong clock has left in ``schedule`` by those of a new start."""
     latest_ms, start_ms = wall_ms + _HOUR_MS, due.started_wall_ms
     due_ms = due.wall_ms if schedule.expression == due.expression else start_ms
-    if cluster_version >= JOB_ORIGINS_LEVEL and not schedule.has_started:
+    if cluster_version >= JOB_PROVENANCE_LEVEL and not schedule.has_started:
         # A registered schedule's due time is in the future by right.
         if schedule.last_start_wall_ms <= latest_ms:
             return schedule

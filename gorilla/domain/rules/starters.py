@@ -5,32 +5,34 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from gorilla.domain import limits
-from gorilla.domain.commands import DueTime, StartOrigin
+from gorilla.domain.commands import DueTime, Provenance
 from gorilla.domain.holders import identity_of, machine_of
 from gorilla.domain.state.results import Schedule, Sharing, Starter, StarterUser
 
 
 def with_start(
-    schedule: Schedule, due: DueTime, holder: str, origin: StartOrigin | None, wall_ms: int
+    schedule: Schedule, due: DueTime, holder: str, provenance: Provenance | None, wall_ms: int
 ) -> Schedule:
     """Record that a machine has started the latest due time; see :class:`Starter`.
 
-    ``origin`` is None below cluster version 6.
+    ``provenance`` is None below cluster version 6.
     """
     if schedule.expression != due.expression or due.wall_ms < schedule.last_due_wall_ms:
         return schedule
     guess = machine_of(holder)
-    machine = (origin.machine if origin else "") or guess
+    machine = (provenance.machine if provenance else "") or guess
     starters = _without_former_name(schedule, machine, guess, due)
     known = {one.machine: one for one in starters if _is_remembered(one, due, wall_ms)}
     before = known.pop(machine, None)
     if before is not None and before.left_wall_ms:
         if not is_start_after(due, before.last_due_wall_ms, before.left_wall_ms):
             return schedule
-        before = _undo_departure(before, due, origin)
+        before = _undo_departure(before, due, provenance)
     own = _with_due_time(before, machine, due, wall_ms)
-    if origin is not None:
-        own = _with_origin(own, origin, identity_of(holder), due, wall_ms, is_new=before is None)
+    if provenance is not None:
+        own = _with_provenance(
+            own, provenance, identity_of(holder), due, wall_ms, is_new=before is None
+        )
     if before is not None and before.last_due_wall_ms >= due.wall_ms:
         return replace(schedule, starters=_with_replaced(starters, own))
     current = (_without_past_sharing(one, due, wall_ms) for one in (*known.values(), own))
@@ -43,10 +45,10 @@ def is_start_after(due: DueTime, last_due_wall_ms: int, left_wall_ms: int) -> bo
 
 
 def with_registration(
-    schedule: Schedule, due: DueTime, holder: str, origin: StartOrigin
+    schedule: Schedule, due: DueTime, holder: str, provenance: Provenance
 ) -> Schedule:
     """Record that a machine is going to start ``due``, the schedule's next due time."""
-    machine = origin.machine or machine_of(holder)
+    machine = provenance.machine or machine_of(holder)
     starters, own = list(schedule.starters), schedule.find_starter(machine)
     if own is not None and own.left_wall_ms and own.last_due_wall_ms < schedule.last_due_wall_ms:
         starters.remove(own)  # the due times since it left are no absence
@@ -58,15 +60,15 @@ def with_registration(
             return replace(schedule, starters=tuple(starters))
         own = Starter(machine, 0, streak=0, first_due_wall_ms=due.wall_ms)
         starters.insert(0, own)
-    user = StarterUser(origin.user, identity_of(holder), due.wall_ms - 1)
+    user = StarterUser(provenance.user, identity_of(holder), due.wall_ms - 1)
     known = _find_user(own.users, user)
     # Registering again must not hide a start that another user's start is yet to be compared with.
     is_awaited = known is not None and known.awaited_after_wall_ms >= due.previous_wall_ms
     own = replace(
         own,
         first_due_wall_ms=own.first_due_wall_ms if own.has_started else due.wall_ms,
-        is_told=own.is_told or bool(origin.machine),
-        is_crontab=own.is_crontab or origin.is_crontab,
+        is_told=own.is_told or bool(provenance.machine),
+        is_crontab=own.is_crontab or provenance.is_crontab,
         users=own.users if is_awaited else _with_user(own.users, user),
         left_wall_ms=0,
     )
@@ -113,10 +115,12 @@ def _is_remembered(starter: Starter, due: DueTime, wall_ms: int) -> bool:
     return starter.is_regular and not has_left_long_ago
 
 
-def _undo_departure(starter: Starter, due: DueTime, origin: StartOrigin | None) -> Starter | None:
+def _undo_departure(
+    starter: Starter, due: DueTime, provenance: Provenance | None
+) -> Starter | None:
     """Return a machine that has left and starts again; None if it counts as a new machine."""
     is_unbroken = starter.last_due_wall_ms >= due.previous_wall_ms
-    is_by_hand = origin is not None and origin.is_explicit
+    is_by_hand = provenance is not None and provenance.is_explicit
     return replace(starter, left_wall_ms=0) if is_unbroken and not is_by_hand else None
 
 
@@ -153,9 +157,9 @@ def _within_limits(starters: Iterable[Starter]) -> tuple[Starter, ...]:
 # Users
 
 
-def _with_origin(
+def _with_provenance(
     starter: Starter,
-    origin: StartOrigin,
+    provenance: Provenance,
     identity: str,
     due: DueTime,
     wall_ms: int,
@@ -163,18 +167,20 @@ def _with_origin(
     is_new: bool,
 ) -> Starter:
     """Record what a start says about itself."""
-    starter = replace(starter, is_told=starter.is_told or bool(origin.machine))
-    user = StarterUser(origin.user, identity, due.wall_ms)
-    if origin.is_explicit:
+    starter = replace(starter, is_told=starter.is_told or bool(provenance.machine))
+    user = StarterUser(provenance.user, identity, due.wall_ms)
+    if provenance.is_explicit:
         # A person's start says nothing about who else starts the job on a known machine.
-        return replace(starter, is_crontab=origin.is_crontab, users=(user,)) if is_new else starter
+        return (
+            replace(starter, is_crontab=provenance.is_crontab, users=(user,)) if is_new else starter
+        )
     users = tuple(x for x in starter.users if x.awaited_after_wall_ms >= due.previous_wall_ms)
     known = _find_user(users, user)
     if known is not None and known.started_wall_ms and known.awaited_after_wall_ms >= due.wall_ms:
         return starter
     is_repeated = known is not None and known.started_wall_ms > 0
     user = replace(user, started_wall_ms=due.started_wall_ms, is_repeated=is_repeated)
-    starter = replace(starter, is_crontab=origin.is_crontab, users=_with_user(users, user))
+    starter = replace(starter, is_crontab=provenance.is_crontab, users=_with_user(users, user))
     starter = _without_past_sharing(starter, due, wall_ms)
     rivals = [one.name for one in users if _is_same_line(one, user)]
     if not rivals:

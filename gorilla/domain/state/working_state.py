@@ -50,7 +50,7 @@ from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import ActiveGaps, LockDelays, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
 from gorilla.domain.state.waiters import Party, Waiter, WaitQueues, unblocked_waiters
-from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOB_ORIGINS_LEVEL, JOBS_LEVEL
+from gorilla.domain.versions import BOUNDED_DEQUEUES_LEVEL, JOB_PROVENANCE_LEVEL, JOBS_LEVEL
 
 _GET_CLAIM_DEADLINE: Final = attrgetter("claim_by_ms")
 
@@ -301,7 +301,7 @@ class WorkingState:
             *fields, exit_code, signal, held_ms, work.period_s, work.due_wall_ms, failure=failure
         )
         version = self.cluster_version
-        if version >= JOB_ORIGINS_LEVEL:
+        if version >= JOB_PROVENANCE_LEVEL:
             is_lost = end is RunEndStatus.LOST
             run = replace(run, machine=work.machine, is_forced=is_forced if is_lost else None)
         self.results.add_run(

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.domain.commands import DueTime, StartOrigin, StartTerms
+from gorilla.domain.commands import DueTime, Provenance, StartTerms
 from gorilla.domain.holders import is_same_host
 from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory, Schedule
@@ -194,17 +194,18 @@ def _describe_new_schedule(
         )
 
 
-def describe_sharing(runs: RunHistory | None, due: DueTime, origin: StartOrigin) -> str:
+def describe_sharing(runs: RunHistory | None, due: DueTime, provenance: Provenance) -> str:
     """Return a warning if another user of the start's machine has started the same due time."""
-    schedules = runs.schedules if runs and not origin.is_explicit else ()
+    schedules = runs.schedules if runs and not provenance.is_explicit else ()
     schedule = next((one for one in schedules if one.expression == due.expression), None)
-    starter = None if schedule is None else schedule.find_starter(origin.machine)
-    if starter is None or starter.sharing is None or origin.user not in starter.sharing_users:
+    starter = None if schedule is None else schedule.find_starter(provenance.machine)
+    if starter is None or starter.sharing is None or provenance.user not in starter.sharing_users:
         return ""
     if starter.sharing.last_due_wall_ms != due.wall_ms:
         return ""
+    users = ", ".join(starter.sharing_users)
     return (
-        f"Several users of {origin.machine} start this job ({', '.join(starter.sharing_users)}), "
+        f"Several users of {provenance.machine} start this job ({users}), "
         "and it runs for only one of them. If each needs a run, give each user's job a name of "
         "its own (gorilla crontab convert --prefix)."
     )

@@ -22,6 +22,7 @@ from gorilla.domain.commands import (
     AcquireV6,
     DueTime,
     ExplainedFailure,
+    Provenance,
     Release,
     ReleaseAfterFailure,
     ReleaseAll,
@@ -33,7 +34,6 @@ from gorilla.domain.commands import (
     RenewAndLeaveGroup,
     SaveCheckpoint,
     SaveCheckpointWithFailure,
-    StartOrigin,
     StartTerms,
     WorkOutcome,
     is_for_group,
@@ -51,7 +51,7 @@ from gorilla.domain.versions import (
     ANY_LOCK_LEVEL,
     FAILURE_TEXTS_LEVEL,
     GAP_LIFT_AND_FORCE_ONE_LEVEL,
-    JOB_ORIGINS_LEVEL,
+    JOB_PROVENANCE_LEVEL,
     JOBS_LEVEL,
     KEPT_GROUP_SECRETS_LEVEL,
     LEAVE_GROUP_LEVEL,
@@ -207,7 +207,7 @@ class LockService(LockReader):
         period_s: int = 0,
         due: DueTime | None = None,
         start_terms: StartTerms | None = None,
-        origin: StartOrigin | None = None,
+        provenance: Provenance | None = None,
         outer: tuple[tuple[str, int, int], ...] = (),
         key: IdempotencyKey | None = None,
         hung_up: asyncio.Future[None] | None = None,
@@ -237,7 +237,7 @@ class LockService(LockReader):
                 has no periods.
             due: The due time from which the label was derived.
             start_terms: The terms of a scheduled start, unless they are the default.
-            origin: What a job's start says about itself; ignored below cluster version 6.
+            provenance: What a job's start says about itself; ignored below cluster version 6.
             outer: The caller's enclosing holds (see ``AcquireV3.outer``); ignored if the cluster
                 version does not support them.
             key: The idempotency key, if there is one.
@@ -275,7 +275,7 @@ class LockService(LockReader):
                 period_s=period_s,
                 due=due,
                 start_terms=start_terms,
-                origin=origin,
+                provenance=provenance,
                 outer=outer,
             )
             names = "".join(command.locks)
@@ -300,7 +300,7 @@ class LockService(LockReader):
         period_s: int,
         due: DueTime | None,
         start_terms: StartTerms | None,
-        origin: StartOrigin | None,
+        provenance: Provenance | None,
         outer: tuple[tuple[str, int, int], ...],
     ) -> AcquireV3:
         """Return the command for an acquire that needs cluster version 3 or later.
@@ -320,10 +320,10 @@ class LockService(LockReader):
         job_terms = start_terms or StartTerms()
         if job_terms.may_refuse:
             await self._require_cluster_version(START_TERMS_LEVEL)
-        # A node that lags behind drops the origin: waiting for the version could fail the start.
+        # A lagging node drops the provenance: waiting for the version could fail the start.
         version = self.replica.table.cluster_version
-        if origin is not None and version >= JOB_ORIGINS_LEVEL:
-            return AcquireV6(*fields, period_s, due, job_terms, origin)
+        if provenance is not None and version >= JOB_PROVENANCE_LEVEL:
+            return AcquireV6(*fields, period_s, due, job_terms, provenance)
         if start_terms is not None and version >= START_TERMS_LEVEL:
             return AcquireV5(*fields, period_s, due, start_terms)
         return AcquireV4(*fields, period_s, due) if is_job else AcquireV3(*fields)
@@ -589,7 +589,7 @@ class LockService(LockReader):
 def _without_job_record(probe: AcquireCommand) -> AcquireCommand:
     """Drop what would register a job that never runs under another spelling of its lock."""
     if isinstance(probe, AcquireV6):
-        probe = replace(probe, origin=replace(probe.origin, description=None))
+        probe = replace(probe, provenance=replace(probe.provenance, description=None))
     return replace(probe, due=None) if isinstance(probe, AcquireV4) else probe
 
 

@@ -24,8 +24,8 @@ from gorilla.domain.state.results import JobRun, RunHistory, RunInProgress, Sche
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import (
     FAILURE_TEXTS_LEVEL,
-    JOB_ORIGINS_LEVEL,
     JOB_PAUSES_LEVEL,
+    JOB_PROVENANCE_LEVEL,
     JOBS_LEVEL,
     WORK_RESULTS_LEVEL,
 )
@@ -160,7 +160,7 @@ class _RunReplay:
         if recorded is None:
             return
         self._departed.add((departure.lock, ""))
-        if runs is None or self._table.cluster_version < JOB_ORIGINS_LEVEL:
+        if runs is None or self._table.cluster_version < JOB_PROVENANCE_LEVEL:
             return
         machine, reason = recorded.machine, recorded.reason[:REASON_CHARS_MAX]
         command = LeaveJob(runs.lock, machine, (), machine, recorded.user, by=machine)
@@ -239,7 +239,7 @@ def _with_start(runs: RunHistory, due: DueTime, holder: str, cluster_version: in
     if is_start_before_end(runs, due):
         return runs
     runs = replace(runs, schedules=tuple(_with_starters_assumed(x, due) for x in runs.schedules))
-    if cluster_version >= JOB_ORIGINS_LEVEL:
+    if cluster_version >= JOB_PROVENANCE_LEVEL:
         runs = with_schedule_begun(runs, due, holder)
     return replace(runs, schedules=schedules_after_start(runs, due, holder, cluster_version))
 
@@ -280,7 +280,7 @@ def _make_run(hold: Hold, work: RunInProgress, cluster_version: int) -> JobRun:
         )
     if cluster_version >= FAILURE_TEXTS_LEVEL:
         run = replace(run, failure=hold.failure)
-    if cluster_version >= JOB_ORIGINS_LEVEL:
+    if cluster_version >= JOB_PROVENANCE_LEVEL:
         is_forced = hold.ended_by is EndedBy.FORCED if end is RunEndStatus.LOST else None
         run = replace(run, machine=work.machine, is_forced=is_forced)
     return run

@@ -239,8 +239,8 @@ def start_elsewhere(
     """Run a yearly job on web-1; without an outcome, its lease expires."""
     body = {"schedule": "@yearly", "timeZone": "UTC", "grace": 366 * 86_400, **fields}
     body |= {"owner": f"{user}@web-1:1", "timeout": 600 if outcome else 1}
-    origin, path = {"Gorilla-Machine": "web-1", "Gorilla-User": user}, f"/api/v1/locks/{name}"
-    token = call(machine.url, "POST", path, body, headers=origin).body["token"]
+    provenance, path = {"Gorilla-Machine": "web-1", "Gorilla-User": user}, f"/api/v1/locks/{name}"
+    token = call(machine.url, "POST", path, body, headers=provenance).body["token"]
     if outcome:
         call(machine.url, "DELETE", f"{path}/{token}?outcome={outcome}")
 

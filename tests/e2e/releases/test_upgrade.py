@@ -13,7 +13,7 @@ import pytest
 from gorilla.domain.state.snapshot_format import SNAPSHOT_VERSION
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.wire.idempotency import IDEMPOTENCY_KEY_HEADER, REPLAYED_HEADER, number_key
-from gorilla.wire.job_origins import MACHINE_HEADER, JobOrigin, encode_origin_headers
+from gorilla.wire.job_provenance import MACHINE_HEADER, JobProvenance, encode_provenance_headers
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster import forking
 from tests.support.cluster.clients import Clients
@@ -287,17 +287,19 @@ def assert_retains_level_5_state(url: str) -> None:
 def start_on_machine(url: str, machine: str) -> dict:
     """Start a job whose owner shows another name than its headers, as in a container."""
     request = {"owner": f"root@host-of-{machine}:7", "timeout": 60, "schedule": "@yearly"}
-    origin = encode_origin_headers(JobOrigin(machine=machine, user="root", description="Backs up"))
+    provenance = encode_provenance_headers(
+        JobProvenance(machine=machine, user="root", description="Backs up")
+    )
     request["startedAt"] = "2026-01-01T00:00Z"
-    started = call(url, "POST", f"{LOCKS}/moved", request, headers=origin).body
+    started = call(url, "POST", f"{LOCKS}/moved", request, headers=provenance).body
     if "token" in started:
         assert call(url, "DELETE", f"{LOCKS}/moved/{started['token']}?exitCode=0").status == 204
     return started
 
 
 def leave(url: str, machine: str) -> dict:
-    request, origin = {"owner": "a", "machine": machine}, {MACHINE_HEADER: machine}
-    return call(url, "POST", "/api/v1/jobs/moved/leave", request, headers=origin).body
+    request, provenance = {"owner": "a", "machine": machine}, {MACHINE_HEADER: machine}
+    return call(url, "POST", "/api/v1/jobs/moved/leave", request, headers=provenance).body
 
 
 def assert_drops_level_6(nodes: Nodes) -> None:

@@ -4,7 +4,7 @@ import asyncio
 from datetime import datetime, timedelta
 from typing import Any
 
-from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
+from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from tests.support.api.jobs import ChangeReader, JobApi
 from tests.support.service.node import Node
 
@@ -34,8 +34,8 @@ class Site(JobApi):
         user, _, machine = caller.rpartition("@")
         if token := self.tokens.get(machine):
             self._authorization = {"Authorization": f"Bearer {token}"}
-        origin = JobOrigin(machine=machine, user=user or "root", is_crontab=self.is_crontab)
-        return encode_origin_headers(origin)
+        provenance = JobProvenance(machine=machine, user=user or "root", is_crontab=self.is_crontab)
+        return encode_provenance_headers(provenance)
 
     async def begin(self, time: str = "", caller: str = "web-1", job: str = "job", **fields) -> Any:
         if time:

@@ -5,7 +5,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from gorilla.domain.state.results import RunHistory, Starter
-from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
+from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from tests.support.api.jobs import JobApi
 from tests.support.domain.builders import entry
 from tests.support.service.node import Node
@@ -20,8 +20,8 @@ def at(hour: int, rest: str = "00:00") -> str:
 def headers_of(caller: str, description: str | None = None) -> dict[str, str]:
     """Return the headers of a caller like ``web-1`` or ``ann@web-1``."""
     user, _, machine = caller.rpartition("@")
-    origin = JobOrigin(machine=machine, user=user or "root", description=description)
-    return encode_origin_headers(origin)
+    provenance = JobProvenance(machine=machine, user=user or "root", description=description)
+    return encode_provenance_headers(provenance)
 
 
 def raise_to_6(node: Node) -> None:

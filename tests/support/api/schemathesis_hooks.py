@@ -41,7 +41,7 @@ from gorilla.values.prefixes import find_owner_error
 from gorilla.wire import outer_holds
 from gorilla.wire.fields import NUMBER_STRING_CHARS_MAX, FieldRuleError, validate_name_text
 from gorilla.wire.history import parse_timestamp_ms
-from gorilla.wire.job_origins import MACHINE_HEADER
+from gorilla.wire.job_provenance import MACHINE_HEADER
 from gorilla.wire.names import to_nfc
 from gorilla.wire.policies import validate_owner_pattern
 from gorilla.wire.schedules import UTC_OFFSET_HEADER

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
-from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
+from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from tests.support.api.jobs import JobApi
 from tests.support.dashboard.cases import HOSTILE_NAME
 
@@ -51,11 +51,11 @@ async def _send_starts(jobs: JobApi, start: _Start, last: datetime) -> Any:
     grant = None
     for caller in start.callers.split():
         user, _, machine = caller.rpartition("@")
-        origin = JobOrigin(
+        provenance = JobProvenance(
             machine=machine, user=user or "root", description=DESCRIPTION, is_crontab=True
         )
         body = fields | {"owner": caller.encode().hex(), **(start.fields or {})}
-        path, headers = f"locks/{start.job}", encode_origin_headers(origin)
+        path, headers = f"locks/{start.job}", encode_provenance_headers(provenance)
         if "token" in (response := await jobs.send("POST", path, body, **headers)):
             grant = response
     if grant and start.end is not None:

@@ -4,8 +4,8 @@ That is: entries that can't end all that is due, deadlines that tie, identities,
 batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
 labels, outcomes, lock delays, any free lock and outer holds; the periods, schedules and bounded
 dequeues of cluster version 4; and the numbered keys, shares of the key table, kept group secrets,
-terms of starts, starters, failure texts and pauses of version 5; and the origins and departures of
-version 6.
+terms of starts, starters, failure texts and pauses of version 5; and the provenance and departures
+of version 6.
 """
 
 import random
@@ -184,10 +184,10 @@ class _Draw(Draw):
             return c.AcquireV5(("b",), **fields, due=due, terms=terms)
         names = (chance.choice(["", *MACHINES]), chance.choice(["", *USERS]))
         flags = (chance.random() < 1 / 2, chance.random() < 1 / 6)
-        origin = c.StartOrigin(*names, chance.choice([None, "", "größer"]), *flags)
+        provenance = c.Provenance(*names, chance.choice([None, "", "größer"]), *flags)
         if chance.random() < 1 / 5:
-            return c.RegisterJobV6("b", fields["holder"], due, origin)
-        return c.AcquireV6(("b",), **fields, due=due, terms=terms, origin=origin)
+            return c.RegisterJobV6("b", fields["holder"], due, provenance)
+        return c.AcquireV6(("b",), **fields, due=due, terms=terms, provenance=provenance)
 
     def departure(self) -> c.UnkeyedCommand:
         chance = self.chance

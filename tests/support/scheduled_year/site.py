@@ -14,7 +14,7 @@ from gorilla.cli.jobs.notifier.plans import Planner
 from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.wire.job_changes import JobChangesBody
-from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
+from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from gorilla.wire.jobs import JobCountsBody
 from tests.support.scheduled_year.cluster import Cluster
 from tests.support.scheduled_year.facts import (
@@ -201,4 +201,4 @@ class Site:
 
 
 def _name(machine: str, user: str = "root") -> dict[str, str]:
-    return encode_origin_headers(JobOrigin(machine=machine, user=user, is_crontab=True))
+    return encode_provenance_headers(JobProvenance(machine=machine, user=user, is_crontab=True))

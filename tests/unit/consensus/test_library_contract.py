@@ -101,7 +101,7 @@ PAIRS = pytest.mark.parametrize(
                 "_applyCommand",
             },
         ),
-        (library.GuardedTransport, Transport, {"ready", "addNode", "dropNode"}),
+        (library.SafeguardedTransport, Transport, {"ready", "addNode", "dropNode"}),
     ],
 )
 

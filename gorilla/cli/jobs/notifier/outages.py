@@ -13,7 +13,7 @@ from gorilla.cli.jobs.notifier.scope import name_scope
 from gorilla.cli.jobs.notifier.state_files import StateFile
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.client.errors import OutcomeUnknown, RequestRefused, Unavailable
-from gorilla.client.origins import read_machine_name
+from gorilla.client.provenance import read_machine_name
 from gorilla.text.quantities import format_duration
 
 _UNREMEMBERED: Final = "only --every can report an outage of the cluster"

@@ -8,13 +8,13 @@ from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.log import Log
 from gorilla.consensus.journal.losses import DataLossDetector
 from gorilla.consensus.journal.records import LogState
-from gorilla.consensus.raft import follower, guards, inbox, leader
+from gorilla.consensus.raft import follower, inbox, leader, safeguards
 from gorilla.consensus.raft.engine import Engine
-from gorilla.consensus.raft.guards import AckTracker, Append, Conflict, rewrite_append
 from gorilla.consensus.raft.leader import LeaderRole
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.outbox import Outbox
 from gorilla.consensus.raft.reads import ReadIndexRounds
+from gorilla.consensus.raft.safeguards import AckTracker, Append, Conflict, rewrite_append
 from gorilla.consensus.snapshots.store import SnapshotWriter
 from gorilla.service.ports import ReadPoint
 from tests.support.sim.patching import both, replaced
@@ -95,7 +95,7 @@ def commit_on_snapshot_message() -> AbstractContextManager[None]:
     def heartbeat(message: Any) -> Any:
         return original(message) | {"commit_index": message["index"] + 10}
 
-    original = guards.reduce_to_heartbeat
+    original = safeguards.reduce_to_heartbeat
     return replaced(follower, reduce_to_heartbeat=heartbeat)
 
 

@@ -1,4 +1,4 @@
-"""What ``gorilla cron`` tells the cluster about the origin of a start."""
+"""What ``gorilla cron`` tells the cluster about the provenance of a start."""
 
 import pytest
 
@@ -24,4 +24,4 @@ def test_a_start_says_whether_it_has_a_line_and_whether_it_was_typed(
 
     start = build_cron_job(cli, RunArguments(**given), own, daemon).options.scheduled_start
 
-    assert (start.origin.is_crontab, start.is_explicit) == (has_line, is_by_hand)
+    assert (start.provenance.is_crontab, start.is_explicit) == (has_line, is_by_hand)

@@ -13,7 +13,7 @@ from gorilla.cli.jobs.remedies import suggest_remedies
 from gorilla.cli.jobs.views import format_job, format_job_row, summarize_findings
 from gorilla.cli.lock.views import describe_job_condition, format_job_counts, format_job_state
 from gorilla.cli.terminal.tables import render_view
-from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
+from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from gorilla.wire.jobs import JobBody, JobListBody
 from tests.support.api.jobs import JobApi
 from tests.support.service.node import on_virtual_time
@@ -22,13 +22,15 @@ from tests.support.service.node import on_virtual_time
 class Site(JobApi):
     """One job, on machines whose names the owners don't show. Times are on 1 March 2027."""
 
-    def __init__(self, schedule: str = "* * * * *", **origin: Any) -> None:
+    def __init__(self, schedule: str = "* * * * *", **provenance: Any) -> None:
         super().__init__()
-        self._schedule, self._origin = schedule, origin
+        self._schedule, self._provenance = schedule, provenance
 
     def name(self, caller: str) -> dict[str, str]:
         user, _, machine = caller.rpartition("@")
-        return encode_origin_headers(JobOrigin(machine=machine, user=user, **self._origin))
+        return encode_provenance_headers(
+            JobProvenance(machine=machine, user=user, **self._provenance)
+        )
 
     async def begin(self, at: str, caller: str = "root@web-1", **fields: Any) -> Any:
         self.set_time(f"2027-03-01 {at}")

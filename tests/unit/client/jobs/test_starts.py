@@ -21,8 +21,8 @@ from gorilla.client import (
 )
 from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client.core.start_queue import STUCK_AFTER_S
-from gorilla.client.origins import build_origin_headers
-from gorilla.wire.job_origins import JobOrigin
+from gorilla.client.provenance import build_provenance_headers
+from gorilla.wire.job_provenance import JobProvenance
 from gorilla.wire.lock_requests import SCHEDULE_OPTIONS
 from tests.support.client.memory import Fate, MemoryClient, client, holders
 from tests.support.service.node import WALL_START_MS, Node, on_virtual_time
@@ -266,7 +266,7 @@ async def test_request_says_who_chose_its_zone_and_start_time(options, zone, hea
 
     body = json.loads(one.io.sent[0].body)
     assert (body["schedule"], body["timeZone"]) == ("@daily", zone)
-    assert one.io.sent[0].headers == build_origin_headers(JobOrigin()) | headers
+    assert one.io.sent[0].headers == build_provenance_headers(JobProvenance()) | headers
     assert "skipOverdue" not in body
 
 

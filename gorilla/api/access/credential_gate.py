@@ -19,7 +19,7 @@ from gorilla.service.replication.proposals import Proposal, Proposals
 from gorilla.tls.files import is_client_still_trusted
 
 
-class CredentialGuard(msgspec.Struct, frozen=True):
+class CredentialGate(msgspec.Struct, frozen=True):
     """Runs the handlers of one request, as long as its credential is valid."""
 
     control: AccessControl

@@ -4,14 +4,14 @@ from typing import Final
 
 from gorilla.api.calls import ApiCall
 from gorilla.api.parameters import RequestParameter
-from gorilla.domain.commands import StartOrigin
-from gorilla.wire import job_origins as wire
+from gorilla.domain.commands import Provenance
+from gorilla.wire import job_provenance as wire
 
 
-def read_origin(call: ApiCall, *, is_explicit: bool = False) -> StartOrigin:
+def read_provenance(call: ApiCall, *, is_explicit: bool = False) -> Provenance:
     """Return what the request says about itself. A malformed value is repaired, never refused."""
-    said = wire.decode_origin_headers(call.headers.get)
-    return StartOrigin(said.machine, said.user, said.description, said.is_crontab, is_explicit)
+    said = wire.decode_provenance_headers(call.headers.get)
+    return Provenance(said.machine, said.user, said.description, said.is_crontab, is_explicit)
 
 
 def _declare_header(name: str, description: str) -> RequestParameter:
@@ -35,7 +35,7 @@ CALLER_HEADER_PARAMETERS: Final = (
     ),
 )
 
-ORIGIN_HEADER_PARAMETERS: Final = (
+PROVENANCE_HEADER_PARAMETERS: Final = (
     *CALLER_HEADER_PARAMETERS,
     _declare_header(
         wire.DESCRIPTION_HEADER,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from gorilla.client import GorillaError
 from gorilla.client.recurrence import pop_and_parse_recurrence
-from gorilla.wire.job_origins import JobOrigin, decode_origin_headers
+from gorilla.wire.job_provenance import JobProvenance, decode_provenance_headers
 from tests.support.client.faces import FACES, open_client
 from tests.support.client.scripted import problem
 from tests.support.client.stub_server import answers, stub
@@ -24,26 +24,26 @@ def kind(request) -> str:
     return request.param
 
 
-def here(**facts) -> JobOrigin:
+def here(**facts) -> JobProvenance:
     user = pwd.getpwuid(os.geteuid()).pw_name
-    return replace(JobOrigin(machine=socket.gethostname(), user=user), **facts)
+    return replace(JobProvenance(machine=socket.gethostname(), user=user), **facts)
 
 
-async def origins_of(kind, *calls) -> list[JobOrigin]:
+async def provenances_of(kind, *calls) -> list[JobProvenance]:
     async with stub(REFUSAL) as node, open_client(kind, node.url) as face:
         for call in calls:
             with suppress(GorillaError):
                 await face(call)
     assert not any(b"description" in one.body for one in node.requests), "old nodes would refuse"
     return [
-        decode_origin_headers(lambda name, one=one: one.headers.get(name.lower()))
+        decode_provenance_headers(lambda name, one=one: one.headers.get(name.lower()))
         for one in node.requests
     ]
 
 
 @pytest.mark.parametrize("job", [{"schedule": "@daily"}, {"once_per": "1d"}, {"once_for": "x"}])
 async def test_every_start_of_a_job_names_its_machine_user_and_description(kind, job):
-    origins = await origins_of(
+    origins = await provenances_of(
         kind,
         lambda c: c.acquire("a", **HOLD, **job),
         lambda c: c.acquire_all(["a", "b"], description="Größe\r\n 100%\ud800", **HOLD, **job),
@@ -53,10 +53,10 @@ async def test_every_start_of_a_job_names_its_machine_user_and_description(kind,
     assert origins == [here(), here(description="Größe 100%\ufffd"), here(description="")]
 
 
-async def test_plain_acquire_says_nothing_about_its_origin(kind):
-    plain = await origins_of(kind, lambda c: c.lock("a", description=None, **HOLD).acquire())
+async def test_plain_acquire_says_nothing_about_its_provenance(kind):
+    plain = await provenances_of(kind, lambda c: c.lock("a", description=None, **HOLD).acquire())
 
-    assert plain == [JobOrigin()]
+    assert plain == [JobProvenance()]
 
 
 async def test_machine_is_read_for_each_start_and_the_variable_overrides_it(kind, monkeypatch):
@@ -75,16 +75,16 @@ async def test_machine_is_read_for_each_start_and_the_variable_overrides_it(kind
         return start(client)
 
     expected = [socket.gethostname(), "clone", "pod-\ufffd"]
-    origins = await origins_of(kind, start, start_in_a_clone, start_in_a_pod)
+    origins = await provenances_of(kind, start, start_in_a_clone, start_in_a_pod)
 
     assert [one.machine for one in origins] == expected
 
 
-async def test_registration_names_its_origin_which_the_command_line_can_replace(kind):
+async def test_registration_names_its_provenance_which_the_command_line_can_replace(kind):
     line = pop_and_parse_recurrence({"schedule": "@daily", "attempts": 2, "description": "Backup"})
-    line = replace(line, origin=replace(line.origin, user="www", is_crontab=True))
+    line = replace(line, provenance=replace(line.provenance, user="www", is_crontab=True))
 
-    origins = await origins_of(
+    origins = await provenances_of(
         kind,
         lambda c: c.jobs.register("a", "@daily", owner="o", description="Backup"),
         lambda c: c.jobs.register("a", line, owner="o"),

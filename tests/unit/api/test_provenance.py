@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from gorilla.consensus.snapshots.format import CHUNK_BYTES_MAX
 from gorilla.domain import limits
-from gorilla.domain.commands import DueTime, StartOrigin
+from gorilla.domain.commands import DueTime, Provenance
 from gorilla.domain.labels import scheduled_label
 from gorilla.domain.outcomes import Granted
 from gorilla.domain.state import results as records
 from gorilla.domain.table import LockTable
-from gorilla.wire import job_origins
+from gorilla.wire import job_provenance
 from tests.support.api.jobs import wall_ms
 from tests.support.api.machines import HOURLY, MachineApi, at, headers_of, raise_to_6
 from tests.support.domain.builders import raised, reloaded
@@ -24,7 +24,7 @@ LABELLED = {"owner": "cron", "timeout": 600, "onceFor": "v1"}
 
 def test_the_table_takes_every_text_that_the_headers_allow():
     for name in ("MACHINE_CHARS_MAX", "USER_CHARS_MAX", "DESCRIPTION_CHARS_MAX"):
-        assert getattr(job_origins, name) == getattr(limits, name)
+        assert getattr(job_provenance, name) == getattr(limits, name)
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ async def test_a_node_that_has_not_seen_the_finalising_starts_a_job_without_its_
         ttl_ms=60_000,
         once_for=scheduled_label("2027-03-01T03:00", HOURLY),
         due=DueTime(HOURLY, "UTC", 0, due_ms, due_ms, wall_ms(at(2))),
-        origin=StartOrigin("web-1", "root", "new"),
+        provenance=Provenance("web-1", "root", "new"),
     )
 
     assert isinstance(outcome, Granted)

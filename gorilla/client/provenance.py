@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.wire.job_origins import JobOrigin, encode_origin_headers
+from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 
 MACHINE_VARIABLE: Final = "GORILLA_MACHINE"
 
@@ -17,10 +17,10 @@ def read_machine_name() -> str:
     return os.environ.get(MACHINE_VARIABLE, "").strip() or socket.gethostname()
 
 
-def build_origin_headers(origin: JobOrigin) -> dict[str, str]:
-    """Return the headers of ``origin``, with this machine and user unless it names others."""
-    machine, user = origin.machine or read_machine_name(), origin.user or _read_user_name()
-    return encode_origin_headers(replace(origin, machine=machine, user=user))
+def build_provenance_headers(provenance: JobProvenance) -> dict[str, str]:
+    """Return the headers of ``provenance``, with this machine and user unless it names others."""
+    machine, user = provenance.machine or read_machine_name(), provenance.user or _read_user_name()
+    return encode_provenance_headers(replace(provenance, machine=machine, user=user))
 
 
 def _read_user_name() -> str:

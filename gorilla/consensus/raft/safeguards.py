@@ -1,8 +1,8 @@
 """Pure functions and classes that check or rewrite peer messages before PySyncObj sees them.
 
-The core of PySyncObj's Raft is sound (voting, the commit rule, replication); these guards correct
-its edge cases. The simulation disables each guard in turn, and must then find the violation that it
-prevents. Hazard numbers refer to HAZARDS.md.
+The core of PySyncObj's Raft is sound (voting, the commit rule, replication); these safeguards
+correct its edge cases. The simulation disables each safeguard in turn, and must then find the
+violation that it prevents. Hazard numbers refer to HAZARDS.md.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ Ack = Message
 
 
 class LogView(Protocol):
-    """The part of the journal that the guards read."""
+    """The part of the journal that the safeguards read."""
 
     @property
     def first_index(self) -> int:

@@ -1,9 +1,9 @@
-"""The guards between peers and PySyncObj, one by one. Hazard numbers: consensus/HAZARDS.md."""
+"""The safeguards between peers and PySyncObj, one by one. Hazard numbers: consensus/HAZARDS.md."""
 
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.consensus.raft.guards import (
+from gorilla.consensus.raft.safeguards import (
     AckTracker,
     Append,
     Conflict,

@@ -23,7 +23,7 @@ USER_CHARS_MAX: Final = 64
 DESCRIPTION_CHARS_MAX: Final = 200
 
 
-class JobOrigin(msgspec.Struct, frozen=True, kw_only=True):
+class JobProvenance(msgspec.Struct, frozen=True, kw_only=True):
     """What a client says about a start or a registration; an empty name is unknown.
 
     Attributes:
@@ -37,27 +37,27 @@ class JobOrigin(msgspec.Struct, frozen=True, kw_only=True):
     is_crontab: bool = False
 
 
-def encode_origin_headers(origin: JobOrigin) -> dict[str, str]:
-    """Return the headers for the known facts of ``origin``, percent-encoded as UTF-8."""
+def encode_provenance_headers(provenance: JobProvenance) -> dict[str, str]:
+    """Return the headers for the known facts of ``provenance``, percent-encoded as UTF-8."""
     values = {
-        MACHINE_HEADER: _clean(origin.machine, MACHINE_CHARS_MAX),
-        USER_HEADER: _clean(origin.user, USER_CHARS_MAX),
-        SCHEDULER_HEADER: CRONTAB_SCHEDULER if origin.is_crontab else "",
+        MACHINE_HEADER: _clean(provenance.machine, MACHINE_CHARS_MAX),
+        USER_HEADER: _clean(provenance.user, USER_CHARS_MAX),
+        SCHEDULER_HEADER: CRONTAB_SCHEDULER if provenance.is_crontab else "",
     }
-    if origin.description is not None:
+    if provenance.description is not None:
         # A proxy may drop an empty header, so a space stands for the empty text.
-        values[DESCRIPTION_HEADER] = _clean(origin.description, DESCRIPTION_CHARS_MAX) or " "
+        values[DESCRIPTION_HEADER] = _clean(provenance.description, DESCRIPTION_CHARS_MAX) or " "
     return {name: quote(value, safe="") for name, value in values.items() if value}
 
 
-def decode_origin_headers(get_header: Callable[[str], str | None]) -> JobOrigin:
+def decode_provenance_headers(get_header: Callable[[str], str | None]) -> JobProvenance:
     """Return what a request's headers say; ``get_header`` returns None for an absent header."""
 
     def read(name: str, chars_max: int) -> str | None:
         value = get_header(name)
         return None if value is None else _clean(unquote(value), chars_max)
 
-    return JobOrigin(
+    return JobProvenance(
         machine=read(MACHINE_HEADER, MACHINE_CHARS_MAX) or "",
         user=read(USER_HEADER, USER_CHARS_MAX) or "",
         description=read(DESCRIPTION_HEADER, DESCRIPTION_CHARS_MAX),
