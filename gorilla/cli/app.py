@@ -35,7 +35,9 @@ class _LazyCommand(NamedTuple):
 
 COMMANDS_BY_SECTION: Final[dict[str, dict[str, _LazyCommand]]] = {
     "Commands for jobs": {
-        "cron": _LazyCommand("crontab.cron", "Run a cron job on only one of several machines."),
+        "cron": _LazyCommand(
+            "crontab.starting.cron", "Run a cron job on only one of several machines."
+        ),
         "crontab": _LazyCommand(
             "crontab.commands", "Convert a crontab to gorilla cron, check it and install it."
         ),

@@ -37,7 +37,7 @@ def run(cli: CliState, /, *, name: str, schedule: str | None, again: bool) -> in
     run, and 75 if the outcome is unknown. It is 4 if this user has no such line here; the
     message then names the machines that have it.
     """
-    from gorilla.cli.crontab.rerun_line import rerun_line  # noqa: PLC0415 - the notifier starts every minute
+    from gorilla.cli.crontab.starting.rerun_line import rerun_line  # noqa: PLC0415 - the notifier starts every minute
 
     return rerun_line(cli, name, schedule, again=again)
 

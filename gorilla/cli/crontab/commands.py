@@ -2,11 +2,11 @@
 
 import click
 
-from gorilla.cli.crontab.check_command import check
-from gorilla.cli.crontab.convert_command import convert
-from gorilla.cli.crontab.install_command import install
-from gorilla.cli.crontab.probe import probe
-from gorilla.cli.crontab.uninstall_command import uninstall
+from gorilla.cli.crontab.checking.command import check
+from gorilla.cli.crontab.converting.command import convert
+from gorilla.cli.crontab.installing.command import install
+from gorilla.cli.crontab.installing.probe import probe
+from gorilla.cli.crontab.uninstalling.command import uninstall
 from gorilla.cli.options import CommandGroup
 
 

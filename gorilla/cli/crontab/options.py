@@ -11,16 +11,16 @@ from typing import Final
 
 import click
 
-from gorilla.cli.crontab.crontab_lines import (
+from gorilla.cli.crontab.reading.daemon import CRONTAB_VARIABLE, Daemon, find_daemon
+from gorilla.cli.crontab.reading.lines import (
     CRONTAB_BYTES_MAX,
     Cron,
     CronLine,
     Crontab,
     parse_crontab,
 )
-from gorilla.cli.crontab.daemon import CRONTAB_VARIABLE, Daemon, find_daemon
-from gorilla.cli.crontab.line_selectors import is_selected
-from gorilla.cli.crontab.own_line import read_user_crontab
+from gorilla.cli.crontab.reading.own_line import read_user_crontab
+from gorilla.cli.crontab.reading.selection import is_selected
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.options import (
     FILE_TYPE,

@@ -365,7 +365,8 @@ def test_it_loads_only_its_own_modules_beyond_those_of_a_scheduled_run(machine):
     )
     added -= {"subprocess", "_posixsubprocess", "fcntl", "msvcrt"}  # 2 ms, for crontab -l
     added -= {"gorilla.cli.run", "gorilla.cli.run.commands"}  # import_module is not profiled
+    added -= {"gorilla.cli.crontab.reading", "gorilla.cli.crontab.starting"}  # only docstrings
 
-    assert "gorilla.cli.crontab.own_line" in added
+    assert "gorilla.cli.crontab.reading.own_line" in added
     assert [name for name in added if not name.startswith("gorilla.cli.crontab")] == []
     assert len(added) <= 7

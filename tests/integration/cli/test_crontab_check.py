@@ -9,11 +9,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from gorilla.cli.crontab import file_check, notifier_check, own_line, surroundings
-from gorilla.cli.crontab.check import Place, check_crontab, register_jobs
-from gorilla.cli.crontab.crontab_lines import Cron, parse_crontab
-from gorilla.cli.crontab.daemon import Daemon
+from gorilla.cli.crontab.checking import files as file_check, notifiers as notifier_check
+from gorilla.cli.crontab.checking.report import Place, check_crontab, register_jobs
 from gorilla.cli.crontab.findings import FindingKind
+from gorilla.cli.crontab.reading import own_line, surroundings
+from gorilla.cli.crontab.reading.daemon import Daemon
+from gorilla.cli.crontab.reading.lines import Cron, parse_crontab
 from gorilla.cli.failures import ExitCode
 from gorilla.client import Client
 from gorilla.domain.access import Right

@@ -14,15 +14,10 @@ from functools import partial
 
 import pytest
 
-from gorilla.cli.crontab import (
-    file_check,
-    install_files,
-    notifier_check,
-    own_line,
-    proof,
-    surroundings,
-)
-from gorilla.cli.crontab.install_departures import Departure
+from gorilla.cli.crontab.checking import files as file_check, notifiers as notifier_check
+from gorilla.cli.crontab.installing import files as install_files, proof
+from gorilla.cli.crontab.installing.departures import Departure
+from gorilla.cli.crontab.reading import own_line, surroundings
 from gorilla.cli.failures import ExitCode
 from gorilla.client import Client
 from gorilla.domain.access import Right

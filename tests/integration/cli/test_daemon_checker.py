@@ -20,9 +20,9 @@ REFUSED = [
 
 PROGRAM = """
 import json, sys
-from gorilla.cli.crontab.crontab_lines import Cron, parse_crontab
-from gorilla.cli.crontab.daemon_checker import ask_daemon_checker
-from gorilla.cli.crontab.file_check import check_syntax
+from gorilla.cli.crontab.reading.lines import Cron, parse_crontab
+from gorilla.cli.crontab.checking.daemon_checker import ask_daemon_checker
+from gorilla.cli.crontab.checking.files import check_syntax
 for text in sys.argv[1:]:
     content = f"# a\\n{text}\\n".encode()
     numbers = [one.line for one in check_syntax(parse_crontab(content), Cron.DEBIAN)]

@@ -743,6 +743,6 @@ def test_only_the_shared_parsers_expand_home_or_pass_files_to_openssl():
 
     # The default places of the config file, of the notifier's state and of libpq's files, and
     # cron's HOME, are not written by anybody.
-    defaults = {"cli/local_state.py", "cli/crontab/surroundings.py"}
+    defaults = {"cli/local_state.py", "cli/crontab/reading/surroundings.py"}
     defaults |= {"daemon/commands/init/database.py", "daemon/commands/init/database_url.py"}
     assert found - defaults == {"values/files.py", "values/pem.py", "cli/settings.py"}

@@ -1,0 +1,330 @@
+"""Checks a crontab's jobs and notifiers at the cluster, with the settings that cron gives them."""
+
+import os
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from typing import Final, NamedTuple
+
+from gorilla.cli.crontab.checking.jobs import Job
+from gorilla.cli.crontab.checking.notifiers import Notifier
+from gorilla.cli.crontab.clients import create_client
+from gorilla.cli.crontab.converting.doubts import Doubt, DoubtKind, differ_only_in_digest
+from gorilla.cli.crontab.findings import Finding, FindingKind, Grade
+from gorilla.cli.crontab.reading.job_names import split_digest
+from gorilla.cli.crontab.reading.lines import Cron, CronLine, Crontab
+from gorilla.cli.crontab.reading.marks import ACCEPT_MARK, is_accepted
+from gorilla.cli.crontab.reading.surroundings import Surroundings
+from gorilla.cli.crontab.reading.time_fields import identify_schedule
+from gorilla.cli.failures import CommandError, explain_error
+from gorilla.client import Client
+from gorilla.client.errors import GorillaError
+from gorilla.text.prefixes import find_common_prefix
+from gorilla.text.shell import shell_join
+from gorilla.wire.access import CallerBody, GrantBody
+from gorilla.wire.cluster import ClusterBody
+from gorilla.wire.jobs import JobBody, ScheduleBody, ScheduleMachineBody
+from gorilla.wire.names import to_nfc
+
+DEADLINE_S_DEFAULT: Final = 5.0
+ABSENT_JOBS_MAX: Final = 100
+ORIGINS_CLUSTER_VERSION: Final = 6
+
+_START_TERMS_CLUSTER_VERSION: Final = 5
+_NAMESAKES_SHOWN_MAX: Final = 3
+_REQUEST_ERRORS: Final = (CommandError, GorillaError, ImportError, OSError, ValueError)
+
+
+class Connection(NamedTuple):
+    """The cluster as the lines with the same user and settings see it.
+
+    Attributes:
+        client: A client with those settings. It may read a token file at any time, so use it inside
+            ``job.surroundings.entered()``.
+        jobs: The jobs of those lines.
+        known: The cluster's jobs below the prefix and those of these lines, by their names in NFC.
+
+    """
+
+    client: Client
+    caller: CallerBody
+    cluster: ClusterBody
+    jobs: Sequence[Job]
+    known: Mapping[str, JobBody]
+
+    def list_known_schedules(self, name: str) -> list[ScheduleBody]:
+        """Return a job's schedules that no other schedule has replaced."""
+        known = self.known.get(to_nfc(name))
+        return list_live_schedules(known) if known else []
+
+    def find_known_schedule(self, job: Job) -> ScheduleBody | None:
+        """Return the line's schedule as the cluster knows it, in any spelling."""
+        known, own = self.list_known_schedules(job.name), identify_schedule(job.schedule)
+        return next((one for one in known if identify_schedule(one.schedule) == own), None)
+
+    def register(self, job: Job) -> bool:
+        """Tell the cluster that this machine starts a job; return whether its schedule is new.
+
+        Raises:
+            GorillaError: The registration has failed.
+
+        """
+        is_new = self.find_known_schedule(job) is None
+        if is_new or self.cluster.cluster_version >= ORIGINS_CLUSTER_VERSION:
+            # The request names the machine and the user of the surroundings, as a start does.
+            with job.surroundings.entered():
+                start = job.options.once["schedule"]
+                self.client.jobs.register(job.name, start, owner=job.options.owner)
+        return is_new
+
+
+class ClusterCheck:
+    """Asks the cluster once for all lines with the same settings, and changes nothing there.
+
+    Attributes:
+        findings: The results so far.
+        doubts: The doubts about edited lines.
+        connections: One for each set of settings that works.
+
+    """
+
+    def __init__(
+        self,
+        crontab: Crontab,
+        names: Collection[str],
+        *,
+        prefix: str,
+        cron: Cron | None,
+        deadline_s: float | None,
+        cleanup: ExitStack,
+    ) -> None:
+        """``names`` are those of all the crontab's jobs, and ``cleanup`` closes the clients."""
+        self._crontab = crontab
+        self._names = {to_nfc(name) for name in names}
+        self._prefix = prefix
+        self._cron = cron
+        self._deadline_s = deadline_s or DEADLINE_S_DEFAULT
+        self._cleanup = cleanup
+        self.findings: list[Finding] = []
+        self.doubts: list[Doubt] = []
+        self.connections: list[Connection] = []
+
+    def check(self, starts: Iterable[Job | Notifier]) -> None:
+        groups: dict[str, list[Job | Notifier]] = {}
+        for one in sorted(starts, key=lambda one: one.line.number):
+            groups.setdefault(repr((one.line.user, one.settings.values)), []).append(one)
+        for group in groups.values():
+            try:
+                with group[0].surroundings.entered():
+                    self._check_group(group)
+            except _REQUEST_ERRORS as error:
+                self._report_failure(group, error)
+
+    def _check_group(self, group: Sequence[Job | Notifier]) -> None:
+        client = self._cleanup.enter_context(create_client(group[0].settings, self._deadline_s))
+        caller, cluster = client.tokens.whoami(), client.cluster.status()
+        jobs = [one for one in group if isinstance(one, Job)]
+        connection = Connection(client, caller, cluster, jobs, self._fetch_jobs(client, jobs))
+        for notifier in (one for one in group if isinstance(one, Notifier)):
+            self.findings += self._check_notifier(notifier, connection)
+        for job in jobs:
+            self.findings += _check_requirements(job, connection)
+            self.findings += _check_other_users(job, connection)
+        self.findings += _compare_schedules(connection)
+        if jobs:
+            self._compare_names(connection)
+        self.connections.append(connection)
+
+    def _fetch_jobs(self, client: Client, jobs: Sequence[Job]) -> dict[str, JobBody]:
+        """List the jobs below the prefix, and with one more list the lines' jobs outside it."""
+        prefixes = [self._prefix] if jobs else []
+        if outside := [job.name for job in jobs if not job.name.startswith(self._prefix)]:
+            prefixes.append(find_common_prefix(outside))
+        listed = (one for prefix in prefixes for one in client.jobs.list(prefix or None))
+        return {to_nfc(one.resource): one for one in listed}
+
+    def _report_failure(self, group: Sequence[Job | Notifier], error: Exception) -> None:
+        first, *others = group
+        text = f"in cron's environment: {explain_error(error).sentence}"
+        has_own_settings = any(
+            name.startswith("GORILLA_") and name != "GORILLA_CRONTAB" for name in os.environ
+        )
+        if self._cron is Cron.BUSYBOX:
+            text += (
+                " Busybox passes on the variables of its daemon, which the check can't know; "
+                "connect it with gorilla context add."
+            )
+        elif has_own_settings or first.settings.values["endpoints"].source == "default":
+            text += " Cron has none of your variables; connect it with gorilla context add."
+        self.findings.append(Finding(first.line.number, "problem", text, FindingKind.CLUSTER))
+        text = f"it can't use the cluster either; see line {first.line.number}"
+        self.findings += (
+            Finding(one.line.number, "problem", text, FindingKind.CLUSTER) for one in others
+        )
+
+    def _check_notifier(self, notifier: Notifier, connection: Connection) -> Iterator[Finding]:
+        prefix, line = notifier.prefix, notifier.line
+        if lacking := _check_right(line, connection.caller, f"{prefix}.notify/", owner=None):
+            yield lacking
+        if not self._names or any(name.startswith(to_nfc(prefix)) for name in self._names):
+            return
+        text = f"its --prefix {prefix} covers no job of this crontab"
+        # It may be meant for the jobs of other crontabs.
+        if connection.client.jobs.page(prefix, limit=1).counts.scheduled:
+            yield Finding(line.number, "note", text, FindingKind.NOTIFIER)
+        else:
+            text += ", and none that the cluster knows"
+            yield Finding(line.number, "problem", text, FindingKind.NOTIFIER)
+
+    def _compare_names(self, connection: Connection) -> None:
+        """Report the cluster's jobs that the crontab lacks, and the lines that may be edits."""
+        absent = [
+            one
+            for name, one in connection.known.items()
+            if name.startswith(to_nfc(self._prefix))
+            and name not in self._names
+            and connection.list_known_schedules(name)
+        ]
+        machines = {job.machine for job in connection.jobs}
+        texts = [_describe_absent_job(one, machines) for one in absent[:ABSENT_JOBS_MAX]]
+        texts += ["there are more; see gorilla job list"] if absent[ABSENT_JOBS_MAX:] else []
+        self.findings += (Finding(0, "note", text, FindingKind.ABSENT_JOB) for text in texts)
+        by_stem: dict[str, list[JobBody]] = {}
+        for one in absent:
+            by_stem.setdefault(split_digest(one.resource)[0], []).append(one)
+        for job in connection.jobs:
+            if to_nfc(job.name) in connection.known or is_accepted(self._crontab, job.line):
+                continue
+            similar = by_stem.get(stem, ()) if (stem := split_digest(job.name)[0]) else ()
+            if namesakes := [known for known in similar if _may_be_edit_of(job, known)]:
+                self.doubts.append(_doubt_edit(job, namesakes[:_NAMESAKES_SHOWN_MAX]))
+
+
+def list_live_schedules(job: JobBody) -> list[ScheduleBody]:
+    return [schedule for schedule in job.schedules if not schedule.replaced_by]
+
+
+def list_own_entries(
+    schedule: ScheduleBody, machine: str, surroundings: Surroundings
+) -> list[ScheduleMachineBody]:
+    """Return the schedule's record of a machine, unless that names only other users."""
+    user = surroundings.user.pw_name if surroundings.user else None
+    entries = [entry for entry in schedule.machines or () if entry.name == machine]
+    return [entry for entry in entries if not entry.users or user in entry.users]
+
+
+def is_started_by(known: JobBody, job: Job) -> bool:
+    """Return whether the machine and user of a line have started or registered a known job."""
+    for schedule in known.schedules:
+        if list_own_entries(schedule, job.machine, job.surroundings):
+            return True
+        # An older node lists no machines.
+        if not schedule.machines and f"@{job.machine}:" in schedule.started_by:
+            return True
+    return False
+
+
+def _may_be_edit_of(job: Job, known: JobBody) -> bool:
+    """Another team's line may have the same program, and must not get this line's runs."""
+    return differ_only_in_digest(known.resource, job.name) and is_started_by(known, job)
+
+
+def _check_requirements(job: Job, connection: Connection) -> Iterator[Finding]:
+    for lock in job.options.resources:
+        if lacking := _check_right(job.line, connection.caller, lock, job.options.owner):
+            yield lacking
+    start, version = job.options.scheduled_start, connection.cluster.cluster_version
+    has_terms = start and any(map(start.schedule_fields.get, ("skip_overdue", "attempts")))
+    if has_terms and version < _START_TERMS_CLUSTER_VERSION:
+        text = (
+            f"the cluster has version {version}; until it has {_START_TERMS_CLUSTER_VERSION}, add "
+            "--no-skip-overdue and leave out --attempts"
+        )
+        yield Finding(job.line.number, "problem", text, FindingKind.CLUSTER)
+
+
+def _check_right(
+    line: CronLine, caller: CallerBody, lock: str, owner: str | None
+) -> Finding | None:
+    """Return a finding unless the caller may take the lock; an unknown owner is not judged."""
+    if caller.mode == "open" or any(_allows_lock(grant, lock, owner) for grant in caller.grants):
+        return None
+    who = repr(caller.identity) if caller.identity else "a request without a token"
+    grade: Grade = "problem" if caller.mode == "enforce" else "note"
+    text = f"in cron's environment, {who} lacks the right lock for {lock}"
+    return Finding(line.number, grade, text, FindingKind.CLUSTER)
+
+
+def _allows_lock(grant: GrantBody, lock: str, owner: str | None) -> bool:
+    if "lock" not in grant.may or not to_nfc(lock).startswith(tuple(map(to_nfc, grant.prefixes))):
+        return False
+    return owner is None or any(
+        owner.startswith(pattern[:-1]) if pattern.endswith("*") else owner == pattern
+        for pattern in grant.owners or ("*",)
+    )
+
+
+def _check_other_users(job: Job, connection: Connection) -> Iterator[Finding]:
+    known, user = connection.find_known_schedule(job), job.surroundings.user
+    if known is None or user is None:
+        return
+    here = (one for one in known.machines or () if one.name == job.machine)
+    if others := sorted({name for one in here for name in one.users} - {user.pw_name}):
+        text = (
+            f"on this machine, {job.name} is also started by {' and '.join(others)}, so only one "
+            "user's command runs each time. If they are different jobs, give this line another name"
+        )
+        yield Finding(job.line.number, "note", text, FindingKind.OTHER_USER)
+
+
+def _compare_schedules(connection: Connection) -> Iterator[Finding]:
+    """Report the schedules that the cluster knows for the crontab's jobs, and that no line has."""
+    scheduled = [job for job in connection.jobs if job.schedule]
+    own = {(job.name, identify_schedule(job.schedule)) for job in scheduled}
+    for job in scheduled:
+        for known in connection.list_known_schedules(job.name):
+            if (job.name, identify_schedule(known.schedule)) not in own:
+                text = (
+                    f"the cluster knows {job.name} with the schedule {known.schedule!r}. "
+                    f"{_advise_on_schedule(job, known, connection.cluster.cluster_version)}"
+                )
+                yield Finding(job.line.number, "problem", text, FindingKind.OTHER_SCHEDULE)
+
+
+def _advise_on_schedule(job: Job, known: ScheduleBody, cluster_version: int) -> str:
+    selection = shell_join(job.name, "--schedule", known.schedule)
+    machines = [one.name for one in known.machines or ()]
+    if cluster_version < ORIGINS_CLUSTER_VERSION or not machines:
+        return f"If no machine has that any more: gorilla job retire {selection} --reason changed"
+    if job.machine in machines:
+        return (
+            "If this machine no longer starts that, gorilla crontab install tells the cluster, and "
+            f"so does: gorilla job leave {selection}"
+        )
+    dismissal = shell_join("gorilla", "job", "dismiss", machines[0], job.name, "--reason", "gone")
+    return (
+        f"Until that ends on {', '.join(machines)}, the job runs by both schedules. Edit the line "
+        f"there too, and run gorilla crontab install; or, if a machine is gone: {dismissal}"
+    )
+
+
+def _describe_absent_job(job: JobBody, own_machines: Collection[str]) -> str:
+    text = f"the cluster has the job {job.resource}, which this crontab lacks"
+    if any(one.name in own_machines for known in job.schedules for one in known.machines or ()):
+        leave = shell_join("gorilla", "job", "leave", job.resource)
+        return f"{text}. If this machine no longer starts it: {leave}"
+    return text
+
+
+def _doubt_edit(job: Job, namesakes: Sequence[JobBody]) -> Doubt:
+    """Two lines with the same program also differ only in the digest, so the user must decide."""
+    shown = " and ".join(
+        f"{one.resource} ({one.description or one.schedules[0].schedule})" for one in namesakes
+    )
+    why = (
+        f"{job.name} is new, and the cluster has {shown}, which this crontab lacks. If the line is "
+        "an edit of that job, keep the old name, or the job runs twice until all machines have the "
+        f"edit. If it is another job, put `{ACCEPT_MARK}` above it"
+    )
+    is_plain = not namesakes[1:] and job.line.command.count(job.name) == 1
+    renamed = job.line.head + job.line.command.replace(job.name, namesakes[0].resource)
+    return Doubt(job.line.number, DoubtKind.EDIT, why, renamed if is_plain else "")

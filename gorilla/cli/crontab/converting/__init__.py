@@ -1,0 +1,1 @@
+"""Wraps lines in ``gorilla cron``, and finds the doubts about them."""

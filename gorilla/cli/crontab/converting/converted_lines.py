@@ -1,0 +1,231 @@
+"""A converted line, taken apart so that rules can judge its work and write a better line."""
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from gorilla.cli.crontab.converting.unwrapping import InexactError, remove_invocation
+from gorilla.cli.crontab.reading.invocations import Invocation, find_invocations
+from gorilla.cli.crontab.reading.job_names import SHELL_PATTERN
+from gorilla.cli.crontab.reading.lines import (
+    DEFAULT_SHELL,
+    Cron,
+    CronLine,
+    count_bytes,
+)
+from gorilla.cli.crontab.reading.shell_words import (
+    ShellSyntaxError,
+    SimpleCommand,
+    Word,
+    parse_shell_line,
+    quote_line,
+)
+
+HOME: Final = "/~"
+"""Stands for the user's home directory in the words of a job's commands."""
+
+_ONCE_OPTIONS: Final = frozenset({"--schedule", "--once-per", "--once-for"})
+_LITERAL_PATTERN: Final = r"""("(?:\\.|[^"\\])*"|\$')|'[^']*'|\\."""
+_RUNNER_PATTERN: Final = r"[ \t]+(?:-c|--command|--)[ \t]+$"
+
+
+class Objection(NamedTuple):
+    """What a rule has found; the fields are those of a doubt."""
+
+    why: str
+    better: str = ""
+    is_certain: bool = False
+
+
+class Work(NamedTuple):
+    """A text that a shell runs, with that shell's name and the options that it is started with."""
+
+    text: str
+    commands: Sequence[SimpleCommand]
+    shell: str
+    flags: str = ""
+
+    @property
+    def has_pipefail(self) -> bool:
+        return "pipefail" in self._list_settings()
+
+    @property
+    def stops_at_errors(self) -> bool:
+        return re.search(r"(?<!\S)-[a-z]*e|errexit", self._list_settings()) is not None
+
+    def _list_settings(self) -> str:
+        words = (word.text for one in self.commands if one.program == "set" for word in one.words)
+        return " ".join([self.flags, *words])
+
+
+class _Frame(NamedTuple):
+    """The shell text around a job's work: ``{before}{start} {runner} {argument}{after}``."""
+
+    before: str
+    start: str
+    runner: str
+    argument: str
+    after: str
+
+
+class JobLine(NamedTuple):
+    """A line with a job that runs on one machine.
+
+    Attributes:
+        line: The converted line.
+        cron: The daemon that reads the line, if it is known.
+        invocation: The line's ``gorilla``.
+        work: What ``gorilla`` runs.
+        frame: The text around the work, or None if the line can't be rewritten.
+        original: The line before its conversion, if the crontab has it in that form.
+        bash: The shell text that starts bash, or "".
+
+    """
+
+    line: CronLine
+    cron: Cron | None
+    invocation: Invocation
+    work: Work
+    frame: _Frame | None
+    original: CronLine | None
+    bash: str
+
+    @property
+    def name(self) -> str:
+        return self.invocation.name.text if self.invocation.name else ""
+
+    @property
+    def is_rewritten_exactly(self) -> bool:
+        """Whether quoting the work anew gives the shell the same text under the line's daemon."""
+        if self.frame is None:
+            return False
+        unquoted = re.sub(_LITERAL_PATTERN, lambda found: found[1] or "", self.frame.argument)
+        is_literal = self.frame.runner == "--" or not re.search(r"[$`~*?]", unquoted)
+        same_text = self.line.with_shell_text(self.line.shell_text())
+        return is_literal and (bool(self.cron) or same_text == self.line.head + self.line.command)
+
+    def list_inner_jobs(self) -> Iterator["JobLine"]:
+        """Yield this job, and the job with each line that it gives to ``sh -c`` as its work."""
+        yield self
+        for command in self.work.commands:
+            if inner := _find_inner_work(command.words, self.line):
+                yield from self._replace(work=inner, frame=None).list_inner_jobs()
+
+    def write(self, work: str, *, start: int = 0, end: int | None = None) -> str:
+        """Return the line with other work, of which only ``work[start:end]`` is under the lock."""
+        if self.frame is None or self.frame.runner == "--":
+            return ""
+        before = self.frame.before + work[:start]
+        after = ("" if end is None else work[end:]) + self.frame.after
+        argument = quote_line(work[start:end])
+        return self._render(self.frame._replace(before=before, argument=argument, after=after))
+
+    def write_with_pipefail(self, work: str) -> str:
+        if self.frame is None or self.work.has_pipefail:
+            return self.write(work)
+        shell, _, flag = self.frame.runner.rpartition(" ")
+        runner = f"{shell or f'-- {self.bash}'} -o pipefail {flag if shell else '-c'}"
+        framed = self._replace(frame=self.frame._replace(runner=runner))
+        return framed.write(work) if shell or self.bash else ""
+
+    def write_with_option(self, option: str) -> str:
+        frame = self.frame
+        return self._render(frame._replace(start=f"{frame.start} {option}")) if frame else ""
+
+    def write_without_gorilla(self) -> str:
+        """Return the line as it runs on every machine, or "" if that can't be derived."""
+        if self.original:
+            return self.original.head + self.original.command
+        own, log = self.invocation.own, self.invocation.options.get("--log")
+        if self.frame is None or not self.is_rewritten_exactly:
+            return ""
+        if own.words[0] != self.invocation.program:
+            return ""  # a wrapper or an assignment before gorilla applies to the whole work
+        if log and (own.redirections or "--log=" in self.frame.start):
+            return ""
+        try:
+            text = remove_invocation(self.line.shell_text(self._reader), self.invocation, self.line)
+        except InexactError:
+            return ""
+        return self.line.with_shell_text(text, self._reader)
+
+    @property
+    def _reader(self) -> Cron:
+        return self.cron or Cron.DEBIAN
+
+    def _render(self, frame: _Frame) -> str:
+        """Return the whole line, or "" if cron or ``gorilla cron`` would refuse it."""
+        text = f"{frame.before}{frame.start} {frame.runner} {frame.argument}{frame.after}"
+        whole = self.line.with_shell_text(text, self._reader)
+        line = self.line._replace(command=whole.removeprefix(self.line.head))
+        size = count_bytes(line.command)
+        found = find_invocations(line, self._reader)
+        is_refused = not found or found[0].outside
+        return "" if is_refused or size > self._reader.command_bytes_max else whole
+
+
+def parse_job_line(
+    line: CronLine, cron: Cron | None, bash: str, original: CronLine | None = None
+) -> JobLine | None:
+    """Return the line's job, or None if the line doesn't run something once for all machines."""
+    found = find_invocations(line, cron)
+    once = (one for one in found if one.subcommand == "cron" or one.options.keys() & _ONCE_OPTIONS)
+    invocation = next(once, None)
+    if invocation is None or not invocation.work:
+        return None
+    words = invocation.command
+    inner = _find_inner_work(words, line) if words and words[0].text.endswith("bash") else None
+    is_bash_line = inner is not None and inner.text == words[-1].text
+    text = invocation.line.text if invocation.line else " ".join(quote_line(w.text) for w in words)
+    work = inner if is_bash_line else parse_work(text, line, line.variables.get("SHELL", ""))
+    if work is None:
+        return None
+    argument = invocation.work_words[-1:] if is_bash_line else invocation.work_words
+    frame = _find_frame(line.shell_text(cron or Cron.DEBIAN), invocation, argument)
+    # Whatever a better line added to the work would be a part of the comment.
+    has_comment = "#" in work.text[work.commands[-1].operator_at :]
+    frame = None if found[1:] or has_comment else frame
+    return JobLine(line, cron, invocation, work, frame, original, bash)
+
+
+def parse_work(text: str, line: CronLine, shell: str, flags: str = "") -> Work | None:
+    """Return None if the shell would refuse the text."""
+    with suppress(ShellSyntaxError):
+        commands = parse_shell_line(text, {"HOME": HOME, **line.variables}).commands
+        if commands[1:] and text[commands[-2].operator_at :].rstrip() == ";":
+            return parse_work(text[: commands[-2].operator_at], line, shell, flags)
+        return Work(text, commands, (shell or DEFAULT_SHELL).rpartition("/")[2], flags)
+    return None
+
+
+def _find_inner_work(words: Sequence[Word], line: CronLine) -> Work | None:
+    """Return the line that the command gives to a shell, directly or through flock or su."""
+    texts = [word.text for word in words]
+    starters = (
+        at for at, x in enumerate(texts) if re.fullmatch(f"{SHELL_PATTERN}|(?:.*/)?(?:flock|su)", x)
+    )
+    start = next(starters, len(texts))
+    for at in range(start + 1, len(texts) - 1):
+        if re.fullmatch("-[a-z]*c", texts[at]):
+            is_shell = re.fullmatch(SHELL_PATTERN, texts[start])
+            flags = " ".join(texts[start + 1 : at + 1]) if is_shell else ""
+            return parse_work(texts[at + 1], line._replace(variables={}), texts[start], flags)
+        if re.fullmatch(SHELL_PATTERN, texts[start]) and "/" in texts[at]:
+            break  # the options after a script are the script's
+    return None
+
+
+def _find_frame(text: str, invocation: Invocation, argument: Sequence[Word]) -> _Frame | None:
+    program, last = invocation.program, invocation.arguments[-1]
+    targets = (target for _, target in invocation.own.redirections)
+    if invocation.is_nested or any(program.start < one.start < last.end for one in targets):
+        return None
+    first = (invocation.command or argument)[0]
+    introduced = re.search(_RUNNER_PATTERN, text[: first.start])
+    if introduced is None:
+        return None
+    start = text[program.start : introduced.start()] + text[argument[-1].end : last.end]
+    runner = text[introduced.start() : argument[0].start].strip()
+    written = text[argument[0].start : argument[-1].end]
+    return _Frame(text[: program.start], start, runner, written, text[last.end :])

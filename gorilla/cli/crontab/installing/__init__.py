@@ -1,0 +1,1 @@
+"""Replaces a user's crontab with a converted one, and tells the cluster."""

@@ -1,0 +1,1 @@
+"""Starts the job of a crontab line: ``gorilla cron`` and ``gorilla job run``."""
