@@ -30,7 +30,7 @@ fi
 """
 
 
-class Site:
+class CronHosts:
     def __init__(self, directory, stack):
         self.shared = directory / "shared"
         self.shared.mkdir()
@@ -108,7 +108,7 @@ class Site:
 @pytest.fixture
 def site(tmp_path):
     with ExitStack() as stack:
-        made = Site(tmp_path, stack)
+        made = CronHosts(tmp_path, stack)
         yield made
         print(*(message["text"] for message in made.receiver.accepted), sep="\n\n")
 

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 
 from gorilla.cli.run.commands import run as run_command
-from tests.support.api.job_sites import PAIR, Site, at
+from tests.support.api.job_sites import PAIR, JobMachines, at
 from tests.support.api.jobs import JobApi
 from tests.support.api.server import running_api
 from tests.support.dashboard.browser import browser_page
@@ -256,7 +256,7 @@ async def test_each_finding_is_shown_in_the_words_of_the_node():
 
 async def test_schedules_that_differ_are_a_warning_under_a_name_of_their_own(tmp_path):
     async with running_api() as api, browser_page() as page:
-        site = Site("0 3 * * *", api.node)
+        site = JobMachines("0 3 * * *", api.node)
         site.is_crontab = True
         await site.cron(at(3), PAIR)
         await site.register(at(12), "web-1", schedule="0 4 * * *")

@@ -19,7 +19,7 @@ from tests.support import needs
 from tests.support.deploy.installing import built_wheel
 from tests.support.deploy.site import (
     PASSWORD,
-    Site,
+    InstallationSite,
     commands_in,
     download_packages,
     running_database,
@@ -49,22 +49,22 @@ def packages(pytestconfig, old_source) -> Path:
 
 
 @pytest.fixture
-def site(tmp_path, packages) -> Iterator[Site]:
+def site(tmp_path, packages) -> Iterator[InstallationSite]:
     with running_site(tmp_path, packages, [*FIRST, "n4"]) as running:
         yield running
 
 
-def members(site: Site) -> str:
+def members(site: InstallationSite) -> str:
     return " ".join(f"{name}={site.hosts[name]}" for name in FIRST)
 
 
-def install_for_operator(site: Site) -> Path:
+def install_for_operator(site: InstallationSite) -> Path:
     wheel = built_wheel(site.home)
     site.run(f"uv tool install --quiet './{wheel.name}[server,cli]'")
     return wheel
 
 
-def client(site: Site, token: str = "gorilla-shop/operator.token") -> str:
+def client(site: InstallationSite, token: str = "gorilla-shop/operator.token") -> str:
     endpoints = ",".join(f"https://{site.hosts[name]}:4000" for name in FIRST)
     return (
         f"env GORILLA_ENDPOINTS={endpoints} GORILLA_CA_FILE=gorilla-shop/ca.pem "
@@ -77,13 +77,13 @@ def impatient(line: str) -> str:
     return line.replace("&& sh $d", "&& WAIT_S=0 sh $d")
 
 
-def versions(site: Site) -> list[str]:
+def versions(site: InstallationSite) -> list[str]:
     status = json.loads(site.run(f"{client(site)} cluster status -o json 2>/dev/null"))
     return [member["version"] for member in status["cluster"]["members"]]
 
 
 @contextlib.contextmanager
-def running_job(site: Site) -> Iterator[None]:
+def running_job(site: InstallationSite) -> Iterator[None]:
     """Run a job throughout the block; it fails if its lock is lost."""
     work = "touch began; until [ -e finish ]; do sleep 1; done"
     line = f"{client(site, 'job.token')} run cron/long --timeout 30 -- sh -c '{work}'"
@@ -108,7 +108,7 @@ def next_wheel(wheel: Path, version: str) -> Path:
     return copy
 
 
-def install_with_six_commands(site: Site, url: str) -> tuple[Path, list[str]]:
+def install_with_six_commands(site: InstallationSite, url: str) -> tuple[Path, list[str]]:
     wheel = install_for_operator(site)
     options = f"--name shop --host {site.address} --database-url {shell_quote(url)}"
     printed = site.run(f"gorillad init {members(site)} {options} --wheelhouse {site.packages}")
@@ -131,7 +131,7 @@ def install_with_six_commands(site: Site, url: str) -> tuple[Path, list[str]]:
     return wheel, lines
 
 
-def install_client(site: Site) -> str:
+def install_client(site: InstallationSite) -> str:
     """Install the client on the fourth machine, and return the line that does it."""
     readme = (site.home / "gorilla-shop/README.md").read_text()
     [save_token] = re.findall(r"(?m)^    (.* token create cron .*)$", readme)
@@ -144,12 +144,12 @@ def install_client(site: Site) -> str:
     return line
 
 
-def run_job_on_client(site: Site) -> None:
+def run_job_on_client(site: InstallationSite) -> None:
     job = "/usr/local/bin/gorilla run cron/anna -- echo the job ran"
     assert "the job ran\n" in site.run_on("n4", f"runuser -u anna -- env -i {job}")
 
 
-def use_haproxy_and_prometheus(site: Site) -> None:
+def use_haproxy_and_prometheus(site: InstallationSite) -> None:
     site.run(f"{needs.program('promtool')} check config gorilla-shop/prometheus.yml")
     job = f"run --endpoint https://{site.address}:4080 cron/balanced -- echo through HAProxy"
     # A HAProxy from conda-forge has no account.
@@ -160,7 +160,7 @@ def use_haproxy_and_prometheus(site: Site) -> None:
         assert "through HAProxy\n" in site.run(f"{client(site, 'job.token')} {job}")
 
 
-def repeat_and_make_mistakes(site: Site, lines: list[str]) -> None:
+def repeat_and_make_mistakes(site: InstallationSite, lines: list[str]) -> None:
     before = site.process_ids()
     assert commands_in(site.run(f"{UPDATE} --refresh"))[:3] == lines
     assert all("nothing has changed" in site.run(line) for line in lines)
@@ -181,7 +181,7 @@ def repeat_and_make_mistakes(site: Site, lines: list[str]) -> None:
     assert site.process_ids() == before
 
 
-def install_with_wrong_hashes(site: Site, line: str) -> None:
+def install_with_wrong_hashes(site: InstallationSite, line: str) -> None:
     lock_file = site.home / "gorilla-shop/n1/runtime.txt"
     good = lock_file.read_text()
     lock_file.write_text(re.sub(r"sha256:\w+", f"sha256:{'0' * 64}", good))
@@ -189,7 +189,7 @@ def install_with_wrong_hashes(site: Site, line: str) -> None:
     lock_file.write_text(good)
 
 
-def roll_back_after_finalising(site: Site, line: str) -> None:
+def roll_back_after_finalising(site: InstallationSite, line: str) -> None:
     """The cluster was formed at this release's level; the previous release has the first."""
     previous = site.file("n1", "/srv/gorilla-releases/previous")
     previous.unlink(missing_ok=True)
@@ -200,7 +200,7 @@ def roll_back_after_finalising(site: Site, line: str) -> None:
     shutil.rmtree(previous)
 
 
-def uninstall_and_install_again(site: Site, lines: list[str]) -> None:
+def uninstall_and_install_again(site: InstallationSite, lines: list[str]) -> None:
     assert "its data stays in /var/lib/gorilla/n3" in site.run(f"{lines[2]} --uninstall")
     assert "leave 1 of 3 members ready" in site.refuse(impatient(f"{lines[1]} --uninstall"))
     site.copy_environments("n1", "n3")
@@ -209,7 +209,7 @@ def uninstall_and_install_again(site: Site, lines: list[str]) -> None:
     assert site.run(lines[2]).endswith("n3: ready\n")
 
 
-def retire_first_token(site: Site, lines: list[str]) -> None:
+def retire_first_token(site: InstallationSite, lines: list[str]) -> None:
     """Retire the first token, despite a local edit, a stopped member and a wildcard bind
     address."""
     edited = site.file("n1", "/etc/gorilla/cluster.toml")
@@ -236,7 +236,7 @@ def retire_first_token(site: Site, lines: list[str]) -> None:
     assert site.attempt(f"{client(site, 'first.token')} lock list").code == 77
 
 
-def upgrade(site: Site, wheel: Path) -> None:
+def upgrade(site: InstallationSite, wheel: Path) -> None:
     *lines, doctor = commands_in(site.run(f"{UPDATE} --refresh --wheel {next_wheel(wheel, '9.0')}"))
     before = site.process_ids()
     site.attempt(f"timeout 3 sh -c {shell_quote(lines[0])}")
@@ -249,7 +249,7 @@ def upgrade(site: Site, wheel: Path) -> None:
     site.run(doctor)
 
 
-def roll_back_before_upgrading(site: Site, wheel: Path) -> None:
+def roll_back_before_upgrading(site: InstallationSite, wheel: Path) -> None:
     """An upgrade that stopped at the first machine is rolled back with all lines."""
     before = site.process_ids()
     lines = commands_in(site.run(f"{UPDATE} --refresh --wheel {next_wheel(wheel, '9.1')}"))
@@ -258,7 +258,7 @@ def roll_back_before_upgrading(site: Site, wheel: Path) -> None:
     site.run(f"{UPDATE} --refresh --wheel gorilla_lock-9.0-py3-none-any.whl")
 
 
-def add_and_remove(site: Site) -> None:
+def add_and_remove(site: InstallationSite) -> None:
     first, *rest = commands_in(site.run(f"{UPDATE} --add n4={site.hosts['n4']}"))
     assert "waiting to be added" in site.run(first)
     for line in rest:
@@ -273,7 +273,7 @@ def add_and_remove(site: Site) -> None:
     assert not site.file("n4", "/etc/gorilla").exists()
 
 
-def change_ca(site: Site, client_line: str) -> None:
+def change_ca(site: InstallationSite, client_line: str) -> None:
     before, old = site.process_ids(), (site.home / "gorilla-shop/ca.pem").read_text()
     lines = commands_in(site.run(f"{UPDATE} --new-ca"))
     for too_early in (lines[3], lines[6]):
@@ -287,7 +287,7 @@ def change_ca(site: Site, client_line: str) -> None:
     assert site.process_ids() == before
 
 
-def install_expired_certificate(site: Site, line: str) -> None:
+def install_expired_certificate(site: InstallationSite, line: str) -> None:
     directory = site.home / "gorilla-shop"
     authority = load_authority(directory / "authority/ca.pem", directory / "authority/ca.key")
     files = directory / "n2/node.pem", directory / "n2/node.key"

@@ -9,7 +9,7 @@ import pytest
 from gorilla.text.shell import shell_quote
 from tests.support.deploy.installing import built_wheel
 from tests.support.deploy.site import (
-    Site,
+    InstallationSite,
     commands_in,
     download_packages,
     machine_python,
@@ -61,55 +61,55 @@ with Client() as client:
 
 
 @pytest.fixture
-def site(tmp_path, pytestconfig) -> Iterator[Site]:
+def site(tmp_path, pytestconfig) -> Iterator[InstallationSite]:
     lock_file = ROOT / "deploy/lock/runtime.txt"
     packages = download_packages(pytestconfig.cache.mkdir("packages"), lock_file)
     with running_site(tmp_path, packages, ["n1"], machine_with_systemd) as running:
         yield running
 
 
-def endpoint(site: Site) -> str:
+def endpoint(site: InstallationSite) -> str:
     return f"https://{site.hosts['n1']}:4000"
 
 
-def as_operator(site: Site, arguments: str) -> str:
+def as_operator(site: InstallationSite, arguments: str) -> str:
     return (
         f"GORILLA_ENDPOINTS={endpoint(site)} GORILLA_CA_FILE=gorilla-shop/ca.pem "
         f"GORILLA_TOKEN_FILE=gorilla-shop/operator.token gorilla {arguments}"
     )
 
 
-def as_job(site: Site, line: str) -> str:
+def as_job(site: InstallationSite, line: str) -> str:
     return (
         f"GORILLA_ENDPOINTS={endpoint(site)} GORILLA_CA_FILE=/etc/locks/ca.pem "
         f"GORILLA_TOKEN_FILE=/etc/locks/token /srv/gorilla/bin/{line}"
     )
 
 
-def write(site: Site, path: str, text: str, mode: int = 0o644) -> None:
+def write(site: InstallationSite, path: str, text: str, mode: int = 0o644) -> None:
     file = site.file("n1", path)
     file.parent.mkdir(exist_ok=True)
     file.write_text(text)
     file.chmod(mode)
 
 
-def read(site: Site, path: str) -> str:
+def read(site: InstallationSite, path: str) -> str:
     file = site.file("n1", path)
     return file.read_text() if file.exists() else ""
 
 
-def install_unit(site: Site, name: str, printed: str) -> None:
+def install_unit(site: InstallationSite, name: str, printed: str) -> None:
     """Install a unit of the manual, with nothing changed but the cluster's addresses."""
     text = re.sub(r"(?<=GORILLA_ENDPOINTS=)\S+", endpoint(site), printed)
     write(site, f"{UNITS}/{name}", text)
     site.run_on("n1", "systemctl daemon-reload")
 
 
-def property_of(site: Site, unit: str, name: str) -> str:
+def property_of(site: InstallationSite, unit: str, name: str) -> str:
     return site.run_on("n1", f"systemctl show --value --property={name} {unit}").strip()
 
 
-def install_node(site: Site) -> None:
+def install_node(site: InstallationSite) -> None:
     site.run(f"uv tool install --quiet './{built_wheel(site.home).name}[server,cli]'")
     init = f"gorillad init n1={site.hosts['n1']} --name shop --wheelhouse {site.packages}"
     install, *_ = commands_in(site.run(init))
@@ -119,7 +119,7 @@ def install_node(site: Site) -> None:
     assert site.run(install).endswith("n1: ready\n")
 
 
-def provide_what_the_pages_assume(site: Site) -> None:
+def provide_what_the_pages_assume(site: InstallationSite) -> None:
     site.run(f"umask 077; {as_operator(site, 'token create jobs --may lock')} >job.token")
     write(site, "/etc/locks/token", (site.home / "job.token").read_text(), 0o600)
     write(site, "/etc/locks/ca.pem", (site.home / "gorilla-shop/ca.pem").read_text())
@@ -130,13 +130,13 @@ def provide_what_the_pages_assume(site: Site) -> None:
     site.run_on("n1", "systemctl start chat")
 
 
-def fail_a_job_and_be_told(site: Site, name: str) -> None:
+def fail_a_job_and_be_told(site: InstallationSite, name: str) -> None:
     job = as_job(site, f"gorilla run {name} --schedule @yearly --started-at now -- false")
     site.run_on("n1", f"! {job}")
     until(lambda: f"{name} failed" in read(site, "/srv/chat"), "the notifier delivers", WITHIN_S)
 
 
-def let_the_timer_start_the_backup(site: Site) -> None:
+def let_the_timer_start_the_backup(site: InstallationSite) -> None:
     service, timer = (block.code for block in blocks_of("howto/systemd-timers", "ini"))
     install_unit(site, "nightly-backup.service", service)
     install_unit(site, "nightly-backup.timer", timer)
@@ -154,21 +154,21 @@ def let_the_timer_start_the_backup(site: Site) -> None:
     assert " 03:00:00 " in property_of(site, "nightly-backup.timer", "NextElapseUSecRealtime")
 
 
-def snapshots(site: Site) -> set[str]:
+def snapshots(site: InstallationSite) -> set[str]:
     return {file.name for file in site.file("n1", DATA).glob("snapshot-*.snap")}
 
 
-def owners_of_data(site: Site) -> set[str]:
+def owners_of_data(site: InstallationSite) -> set[str]:
     return set(site.run_on("n1", f"stat -c %U {DATA}/.. {DATA} {DATA}/identity.json").split())
 
 
-def fill_the_log(site: Site) -> None:
+def fill_the_log(site: InstallationSite) -> None:
     """Write enough entries for a snapshot; the node may exit meanwhile."""
     line = as_job(site, f"python -c {shell_quote(LOCKER)}")
     site.attempt(f"ssh root@{site.hosts['n1']} {shell_quote(line)}")
 
 
-def take_a_snapshot_without_a_restart(site: Site) -> None:
+def take_a_snapshot_without_a_restart(site: InstallationSite) -> None:
     before = snapshots(site)
     fill_the_log(site)
     until(lambda: snapshots(site) - before, "the node takes a snapshot", WITHIN_S)
@@ -178,17 +178,17 @@ def take_a_snapshot_without_a_restart(site: Site) -> None:
     site.run_on("n1", "/srv/gorilla/bin/gorillad doctor")
 
 
-def start_notifier(site: Site, unit: str) -> None:
+def start_notifier(site: InstallationSite, unit: str) -> None:
     install_unit(site, "gorilla-notify.service", unit)
     site.run_on("n1", "systemctl enable gorilla-notify && systemctl restart gorilla-notify")
 
 
-def let_the_old_notifier_take_the_data(site: Site) -> None:
+def let_the_old_notifier_take_the_data(site: InstallationSite) -> None:
     start_notifier(site, NOTIFIER_OF_0_5_0)
     until(lambda: "gorilla" not in owners_of_data(site), "the data is taken", WITHIN_S, every_s=1)
 
 
-def ask_both_doctors_for_the_cause(site: Site) -> None:
+def ask_both_doctors_for_the_cause(site: InstallationSite) -> None:
     doctor = site.attempt(as_operator(site, "doctor --seconds 1 --no-lock -o json"))
     assert doctor.code == 3
     assert "may not write its data directory" in doctor.out
@@ -196,7 +196,7 @@ def ask_both_doctors_for_the_cause(site: Site) -> None:
     assert "but the node's user is gorilla" in told
 
 
-def repair_as_the_manual_says(site: Site, notifier: str) -> None:
+def repair_as_the_manual_says(site: InstallationSite, notifier: str) -> None:
     find, chown = re.findall(r"`((?:grep|chown) -.*?)`", text_of("operations/disk-trouble"))
     assert "gorilla-notify.service" in site.run_on("n1", find)
     start_notifier(site, notifier)

@@ -46,7 +46,7 @@ def with_real_hosts(text: str) -> str:
     return re.sub(r"10\.0\.0\.(\d)", lambda host: HOSTS[f"n{host[1]}"], text)
 
 
-class Cluster:
+class ProductionCluster:
     """A production cluster, accessed with the operator's credentials."""
 
     def __init__(self, operator: dict[str, str]) -> None:
@@ -74,7 +74,7 @@ class Cluster:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory) -> Iterator[ProductionCluster]:
     directory = tmp_path_factory.mktemp("cluster")
     [init] = (one.code for one in blocks_of("operations/production", "sh") if " init " in one.code)
     without_database = init[init.index("gorillad init ") : init.index("\\\n")]
@@ -84,13 +84,13 @@ def cluster(tmp_path_factory) -> Iterator[Cluster]:
     try:
         machines.start()
         asyncio.run(machines.until_ready())
-        yield Cluster(exported_settings(made.out, directory))
+        yield ProductionCluster(exported_settings(made.out, directory))
     finally:
         machines.close()
 
 
 @pytest.fixture
-def rival(cluster: Cluster) -> Iterator[Client]:
+def rival(cluster: ProductionCluster) -> Iterator[Client]:
     with cluster.client() as client:
         yield client
 
@@ -181,7 +181,7 @@ class Machine:
 
 
 @pytest.fixture
-def server(cluster: Cluster, rival: Client, tmp_path: Path) -> Machine:
+def server(cluster: ProductionCluster, rival: Client, tmp_path: Path) -> Machine:
     with contextlib.suppress(NotFound):
         rival.runs.forget("cron/backup", None)
     machine = Machine(tmp_path)
@@ -365,7 +365,7 @@ def read_deploy_step(system: str, job: dict[str, str]) -> tuple[str, dict[str, s
 
 
 @pytest.fixture
-def runner(cluster: Cluster, tmp_path: Path) -> Machine:
+def runner(cluster: ProductionCluster, tmp_path: Path) -> Machine:
     machine = Machine(tmp_path)
     machine.connect(cluster.job_environment_for_page(PIPELINES))
     return machine
@@ -398,7 +398,7 @@ def test_a_waiting_step_leaves_the_queue_when_its_shell_gets_sigterm(cluster, ru
 
 
 @pytest.fixture
-def program(cluster: Cluster) -> dict[str, str]:
+def program(cluster: ProductionCluster) -> dict[str, str]:
     return cluster.job("gorilla token create shop --may lock:invoices --may lock:orders/")
 
 

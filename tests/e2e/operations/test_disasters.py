@@ -47,7 +47,7 @@ def commands_under(heading: str) -> list[list[tuple[str, str]]]:
     return found
 
 
-class Site(Nodes):
+class OperatedNodes(Nodes):
     """Three nodes with their own /etc and /var, and an operator's shell."""
 
     def __init__(self, directory: Path, database: str | None) -> None:
@@ -194,7 +194,7 @@ def secret_in(text: str) -> str:
 @pytest.fixture
 def site(request, tmp_path):
     has_database = getattr(request, "param", True)
-    made = Site(tmp_path, request.getfixturevalue("database") if has_database else None)
+    made = OperatedNodes(tmp_path, request.getfixturevalue("database") if has_database else None)
     try:
         made.found()
         yield made

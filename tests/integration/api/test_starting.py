@@ -11,7 +11,7 @@ from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.cluster import ClusterService
 from gorilla.wire.problems import ProblemCode
 from tests.support.api.server import RunningApi, running_api
-from tests.support.consensus.engines import Cluster, fill
+from tests.support.consensus.engines import EngineCluster, fill
 from tests.support.service.node import member
 
 LOCKS = 20_000
@@ -31,7 +31,7 @@ NEEDS_STATE = [
 
 
 def replaying_api(gate: ConsensusGate) -> Any:
-    node = Cluster(1).nodes["a"]
+    node = EngineCluster(1).nodes["a"]
     return running_api(cluster=ClusterService(gate, node.replica, node.clock, "1.2.3"))
 
 
@@ -67,7 +67,7 @@ async def test_routes_that_need_no_state_are_served_during_log_replay(path: str)
 
 
 async def test_a_node_replaying_a_long_log_stays_responsive_and_reports_progress() -> None:
-    cluster = Cluster(1, settings=SETTINGS)
+    cluster = EngineCluster(1, settings=SETTINGS)
     node = cluster.nodes["a"]
     fill(cluster, node, LOCKS, per_entry=100)
     node.kill()

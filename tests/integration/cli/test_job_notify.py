@@ -41,7 +41,7 @@ MINUTE = timedelta(minutes=1)
 PAGE = "howto/notifications"
 
 
-class Site:
+class NotifiedJobs:
     """Runs jobs and the notifier at chosen times, in UTC in March 2027; the 1st is a Monday."""
 
     def __init__(self, served, shell, receiver):
@@ -109,7 +109,7 @@ def receiver():
 
 @pytest.fixture
 def site(served, shell, receiver):
-    return Site(served, shell, receiver)
+    return NotifiedJobs(served, shell, receiver)
 
 
 @pytest.fixture

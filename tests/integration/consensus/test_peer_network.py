@@ -12,8 +12,8 @@ from gorilla.values.addresses import Address
 from tests.support.consensus.peers import (
     DEADLINE_S,
     SECRET,
-    Cluster,
     ManualPeer,
+    PeerNetworks,
     Recorder,
     cluster_of,
     on_both_loops,
@@ -170,7 +170,7 @@ async def test_a_connection_opened_earlier_never_supersedes_one_opened_later():
 
 @on_both_loops
 async def test_node_refuses_peers_as_starting_until_a_handler_is_attached():
-    cluster = Cluster("n1", "n2")
+    cluster = PeerNetworks("n1", "n2")
     await cluster.start("n1")
     late = PeerNetwork(
         cluster.membership["n2"], "cluster", SECRET, cluster.members, None, options()

@@ -12,7 +12,7 @@ from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.ports import Member
 from tests.support.cluster import forking
 from tests.support.cluster.nodes import START_S_MAX, Nodes
-from tests.support.consensus.engines import Cluster
+from tests.support.consensus.engines import EngineCluster
 from tests.support.consensus.journals import files_of, flipped, frame_starts
 from tests.support.machine.namespaces import full, read_only
 from tests.support.tree import ROOT
@@ -23,7 +23,7 @@ SET_ASIDE_ADVICE = "set its data directory aside"
 @pytest.fixture(scope="module")
 def files() -> dict[str, bytes]:
     """The files of a node that compacted and rotated its journal, and was stopped."""
-    cluster = Cluster(1, settings=EngineSettings(compact_entries=8))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_entries=8))
     node = cluster.nodes["a"]
     node.segment_bytes, node.retain_entries = 600, 12
     cluster.restart("a")

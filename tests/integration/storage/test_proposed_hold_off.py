@@ -14,7 +14,7 @@ from tests.support.storage.postgres import execute
 pytestmark = pytest.mark.integration
 
 
-class Cluster(JobApi):
+class StoringNode(JobApi):
     """A node with the real writers of snapshots and the history."""
 
     def __init__(self, url: str) -> None:
@@ -49,7 +49,7 @@ class Cluster(JobApi):
 @pytest.fixture
 async def cluster(database):
     """A cluster whose snapshot has only a lock of five seconds."""
-    made = Cluster(database)
+    made = StoringNode(database)
     await made.start("quick", timeout=5)
     source = ReplicaSnapshotSource("n1", made.node.consensus, made.node.replica)
     await SnapshotWriter(made.archive, source, made.node.clock).take()

@@ -16,12 +16,13 @@ def at(hours: float = 0, minutes: float = 0) -> str:
     return str(datetime.fromisoformat("2027-03-01") + timedelta(hours=hours, minutes=minutes))
 
 
-class Site(JobApi):
+class JobMachines(JobApi):
     """Machines that name themselves, although their owners show no name, and a notifier."""
 
     def __init__(self, schedule: str, node: Node | None = None, **changes: Any) -> None:
         super().__init__(node, **changes)
         self.schedule, self.reader, self.is_crontab = schedule, ChangeReader(self), False
+        self.description: str | None = None
         self.body: Any = None
         self.tokens: dict[str, str] = {}
         """The access tokens by machine. A request without a machine has the latest caller's."""
@@ -30,18 +31,23 @@ class Site(JobApi):
     async def send(self, method: str, path: str, body: Any = None, **headers: str) -> Any:
         return await super().send(method, path, body, **self._authorization, **headers)
 
-    def _name(self, caller: str) -> dict[str, str]:
+    def identify(self, caller: str) -> dict[str, str]:
         user, _, machine = caller.rpartition("@")
         if token := self.tokens.get(machine):
             self._authorization = {"Authorization": f"Bearer {token}"}
-        provenance = JobProvenance(machine=machine, user=user or "root", is_crontab=self.is_crontab)
+        provenance = JobProvenance(
+            machine=machine,
+            user=user or "root",
+            is_crontab=self.is_crontab,
+            description=self.description,
+        )
         return encode_provenance_headers(provenance)
 
     async def begin(self, time: str = "", caller: str = "web-1", job: str = "job", **fields) -> Any:
         if time:
             self.set_time(time)
         body = {"owner": caller.encode().hex(), "timeout": 300, "schedule": self.schedule}
-        return await self.send("POST", f"locks/{job}", body | fields, **self._name(caller))
+        return await self.send("POST", f"locks/{job}", body | fields, **self.identify(caller))
 
     async def cron(self, time: str, callers: str = "web-1", code: int = 0, **fields) -> None:
         for caller in callers.split():
@@ -58,13 +64,13 @@ class Site(JobApi):
     async def register(self, time: str, caller: str = "web-1", **fields) -> None:
         self.set_time(time)
         body = {"owner": "cron", "schedule": self.schedule, **fields}
-        assert await self.send("PUT", "jobs/job", body, **self._name(caller)) is None
+        assert await self.send("PUT", "jobs/job", body, **self.identify(caller)) is None
 
     async def leave(self, time: str, machine: str, **fields) -> None:
         if time:
             self.set_time(time)
         body = {"owner": "cron", "machine": machine, **fields}
-        assert (await self.send("POST", "jobs/job/leave", body, **self._name(machine)))["left"]
+        assert (await self.send("POST", "jobs/job/leave", body, **self.identify(machine)))["left"]
 
     async def look(self, time: str = "", **query) -> list[str]:
         """Return the causes that a notifier is told."""
@@ -84,9 +90,9 @@ class Site(JobApi):
         return [one["cause"] for one in job["findings"]]
 
 
-async def watch(schedule: str, callers: str = "web-1", node: Node | None = None) -> Site:
+async def watch(schedule: str, callers: str = "web-1", node: Node | None = None) -> JobMachines:
     """Return a job that has succeeded three times, last at 03:00, and that a notifier has seen."""
-    site, step_h = Site(schedule, node), {MINUTELY: 1 / 60, HOURLY: 1, DAILY: 24}[schedule]
+    site, step_h = JobMachines(schedule, node), {MINUTELY: 1 / 60, HOURLY: 1, DAILY: 24}[schedule]
     for steps in (2, 1, 0):
         await site.cron(at(3 - steps * step_h), callers)
     assert await site.look(at(3, 0.1)) == []

@@ -15,7 +15,7 @@ from urllib.parse import quote
 
 from tests.support.conformance import calendars, proxy
 from tests.support.conformance.clients import Driver
-from tests.support.conformance.clusters import Cluster, UndecidedError
+from tests.support.conformance.clusters import ScenarioCluster, UndecidedError
 from tests.support.conformance.history import Block, Call, Exchange, Grant, History, Schedule
 from tests.support.conformance.play import (
     QUIET_S,
@@ -38,7 +38,7 @@ class Cell(Play):
     def __init__(
         self,
         scenario: Scenario,
-        cluster: Cluster,
+        cluster: ScenarioCluster,
         start_driver: Callable[[], Awaitable[Driver]],
         stranded: int,
         tls: ssl.SSLContext,

@@ -47,7 +47,7 @@ class TreeNodes(Nodes):
         return done
 
 
-class Cluster:
+class ScenarioCluster:
     """A single-node cluster whose scenarios wait for each other before a cluster-wide fault."""
 
     def __init__(self, nodes: TreeNodes, scenarios: int, token: str | None = None) -> None:
@@ -135,7 +135,7 @@ async def _start(nodes: Nodes) -> None:
 @contextlib.asynccontextmanager
 async def running_cluster(
     purpose: str, directory: Path, tree: Path, scenarios: int, lease_s: float
-) -> AsyncIterator[Cluster]:
+) -> AsyncIterator[ScenarioCluster]:
     """Start the node for the scenarios of ``Scenario.cluster == purpose``."""
     nodes, token = TreeNodes(directory / purpose, tree), None
     async with contextlib.AsyncExitStack() as stack:
@@ -161,7 +161,7 @@ async def running_cluster(
             nodes.environment["GORILLA_CONFIG"] = str(config)
         stack.callback(nodes.close)
         await _start(nodes)
-        yield Cluster(nodes, scenarios, token)
+        yield ScenarioCluster(nodes, scenarios, token)
 
 
 @contextlib.asynccontextmanager

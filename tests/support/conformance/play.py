@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote
 
-from tests.support.conformance.clusters import Cluster, UndecidedError
+from tests.support.conformance.clusters import ScenarioCluster, UndecidedError
 from tests.support.conformance.history import Grant, History
 from tests.support.conformance.proxy import Proxy
 
@@ -32,7 +32,9 @@ def command(verb: str, program: str, **fields: Any) -> dict[str, Any]:
 class Play:
     """Fills one history, with lock names and a proxy of its own."""
 
-    def __init__(self, history: History, cluster: Cluster, stranded: int, scale: float = 1) -> None:
+    def __init__(
+        self, history: History, cluster: ScenarioCluster, stranded: int, scale: float = 1
+    ) -> None:
         self.history, self._cluster, self._scale = history, cluster, scale
         self._changed = asyncio.Event()
         self._proxy = Proxy(cluster.port, stranded, history.exchanges, self._changed.set)

@@ -13,7 +13,7 @@ from tests.support.conformance import oracle, proxy
 from tests.support.conformance.cell import Cell
 from tests.support.conformance.clients import Client, Driver, build_drivers
 from tests.support.conformance.clusters import (
-    Cluster,
+    ScenarioCluster,
     UndecidedError,
     running_cluster,
     stranded_node,
@@ -111,7 +111,7 @@ class Round:
             for result in sorted(results, key=lambda one: not one.scenario.is_slow):
                 tasks.create_task(self._play_cell(result, cluster, stranded))
 
-    async def _play_cell(self, result: Result, cluster: Cluster, stranded: int) -> None:
+    async def _play_cell(self, result: Result, cluster: ScenarioCluster, stranded: int) -> None:
         scenario, client, own = result.scenario, result.client, []
 
         async def start_driver() -> Driver:

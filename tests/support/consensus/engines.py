@@ -158,7 +158,7 @@ def batch(name, number, lock="lock", holder="holder", ttl_ms=600_000, *, opens=T
     return codec.encode_batch(Batch(f"origin-{name}", 0, opens, ((number, command),)))
 
 
-class Cluster:
+class EngineCluster:
     """Connected in-process nodes; ``cut`` holds the directed pairs whose messages are lost."""
 
     def __init__(self, count=3, **options):
@@ -284,7 +284,7 @@ def fill(cluster, node, locks, per_entry):
 
 def lagging_follower(entries=30, **options):
     """Return a cluster with an isolated follower that needs entries the leader has compacted."""
-    cluster = Cluster(settings=EngineSettings(compact_entries=7), **options)
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7), **options)
     leader = cluster.elect()
     away = cluster.followers()[0]
     cluster.isolate(away.name)

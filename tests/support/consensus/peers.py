@@ -119,7 +119,7 @@ class Recorder:
             raise AssertionError(f"it did not come true; what was heard: {self.events}") from None
 
 
-class Cluster:
+class PeerNetworks:
     """Named networks with a shared member list; addresses are filled in as they start."""
 
     def __init__(self, *names, cluster_id="cluster"):
@@ -161,7 +161,7 @@ class Cluster:
 @asynccontextmanager
 async def cluster_of(*names, started=None):
     """Yield a cluster in which the nodes in ``started`` (by default all) are running."""
-    cluster = Cluster(*names)
+    cluster = PeerNetworks(*names)
     try:
         for name in names if started is None else started:
             await cluster.start(name)

@@ -78,7 +78,7 @@ def commands_in(text: str) -> list[str]:
     return lines[: next(at for at, line in enumerate(lines) if " doctor " in line) + 1]
 
 
-class Site:
+class InstallationSite:
     """The simulated machines of an installation, and the operator's shell.
 
     Attributes:
@@ -182,14 +182,15 @@ def running_site(
     directory: Path,
     packages: Path,
     names: list[str],
-    machine: Callable[[Site, str, str], contextlib.AbstractContextManager[None]] | None = None,
-) -> Iterator[Site]:
+    machine: Callable[[InstallationSite, str, str], contextlib.AbstractContextManager[None]]
+    | None = None,
+) -> Iterator[InstallationSite]:
     """Run a site; ``machine`` starts each machine, given its name and its network namespace."""
     need_network()
     with contextlib.ExitStack() as stack:
         network = Network(directory, names)
         stack.callback(network.close)
-        site = Site(directory, packages, network, names)
+        site = InstallationSite(directory, packages, network, names)
         for name in names:
             stack.enter_context((machine or _machine)(site, name, network.spaces[name]))
         yield site
@@ -216,7 +217,7 @@ def make_private_directories(root: Path) -> None:
 
 
 @contextlib.contextmanager
-def _machine(site: Site, name: str, network: str) -> Iterator[None]:
+def _machine(site: InstallationSite, name: str, network: str) -> Iterator[None]:
     root = site.directory / name
     make_private_directories(root)
     mounts = "".join(f"mount --bind '{root / path}' /{path}; " for path in PRIVATE)
@@ -233,7 +234,7 @@ def _machine(site: Site, name: str, network: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def running_database(site: Site) -> Iterator[str]:
+def running_database(site: InstallationSite) -> Iterator[str]:
     """Run PostgreSQL on the operator's machine; provide its URL, with the password unescaped."""
     versions = every_version() or needs.lacks("PostgreSQL", "make programs")
     with reachable_directory() as directory:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.support import needs
-from tests.support.deploy.site import PRIVATE, Site, make_private_directories
+from tests.support.deploy.site import PRIVATE, InstallationSite, make_private_directories
 from tests.support.waiting import until
 
 UNITS = "/etc/systemd/system"
@@ -43,7 +43,7 @@ exec {_SYSTEMD} --system --unit=multi-user.target --log-target=null
 
 
 @contextlib.contextmanager
-def machine_with_systemd(site: Site, name: str, network: str) -> Iterator[None]:
+def machine_with_systemd(site: InstallationSite, name: str, network: str) -> Iterator[None]:
     if not _SYSTEMD.exists():
         needs.lacks("systemd", "install it (Debian: apt-get install systemd); it need not run")
     sandbox = [needs.program("bwrap"), *_sandbox_options(site, name)]
@@ -68,7 +68,7 @@ def machine_with_systemd(site: Site, name: str, network: str) -> Iterator[None]:
                     print(site.file(name, LOG).read_text())
 
 
-def _sandbox_options(site: Site, name: str) -> list[str | Path]:
+def _sandbox_options(site: InstallationSite, name: str) -> list[str | Path]:
     options: list[str | Path] = ["--ro-bind", "/", "/", "--dev", "/dev", "--proc", "/proc"]
     options += ["--ro-bind", "/proc/sys", "/proc/sys", "--tmpfs", "/sys"]
     for path in ("/tmp", "/var/tmp"):

@@ -33,7 +33,7 @@ Metrics = dict[tuple[str, str], float]
 """Values by the metric's name and its labels."""
 
 
-class Cluster:
+class ReplicaPair:
     """``apis`` are those of the leader and of the follower."""
 
     def __init__(self) -> None:

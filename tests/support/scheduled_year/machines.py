@@ -6,7 +6,7 @@ from math import inf
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from tests.support.scheduled_year.cluster import TIMEOUT_S, Cluster, Metrics
+from tests.support.scheduled_year.cluster import TIMEOUT_S, Metrics, ReplicaPair
 from tests.support.scheduled_year.oracle import Oracle, problems_of
 from tests.support.scheduled_year.timeline import Start, Timeline, moment
 from tests.support.scheduled_year.users import DAY_S, FUTURE_RUN, User
@@ -41,7 +41,7 @@ class UserYear:
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
         self._offset_s = self.timeline.begin_s - 60 - self._loop.time()
-        self._cluster = Cluster()
+        self._cluster = ReplicaPair()
         self._set_clocks()
         self._waiting: list[Start] = []
         self._events = 0

@@ -16,7 +16,7 @@ from gorilla.domain.lease_clock import deadline_ms
 from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from gorilla.wire.jobs import JobCountsBody
-from tests.support.scheduled_year.cluster import Cluster
+from tests.support.scheduled_year.cluster import ReplicaPair
 from tests.support.scheduled_year.facts import (
     EXIT_CODE,
     EXPIRED,
@@ -41,7 +41,7 @@ class Pace(NamedTuple):
     lease_s: int
 
 
-class Site:
+class SimulatedSite:
     """Times are seconds since 1970, and no clock is wrong."""
 
     def __init__(self, pace: Pace, chance: random.Random) -> None:
@@ -56,7 +56,7 @@ class Site:
         self._requests = 0
         self._loop = asyncio.get_running_loop()
         self._offset_s = BEGIN.timestamp() + 1 - self._loop.time()
-        self._cluster = Cluster()
+        self._cluster = ReplicaPair()
         for api in self._cluster.apis:
             api.set_time(moment(1).isoformat())
         self._endless: list[asyncio.Task] = []

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from tests.support.scheduled_year.facts import Line
 from tests.support.scheduled_year.reader import SETTLE_S, Reader
-from tests.support.scheduled_year.site import Pace, Site
+from tests.support.scheduled_year.site import Pace, SimulatedSite
 from tests.support.scheduled_year.users import DAY_S, HOUR_S
 
 PACES = {"frequent": Pace(600, 1_800, 1_700), "nightly": Pace(DAY_S // 2, DAY_S, 7 * HOUR_S)}
@@ -33,46 +33,46 @@ JOB_TROUBLES = {
 """The fates of consecutive due times."""
 
 
-async def _wait(site: Site, periods: float) -> None:
+async def _wait(site: SimulatedSite, periods: float) -> None:
     await asyncio.sleep(site.chance.uniform(periods, periods + 1) * site.pace.period_s)
 
 
-async def _remove_machine(site: Site, machine: str, *, is_dismissal: bool = False) -> None:
+async def _remove_machine(site: SimulatedSite, machine: str, *, is_dismissal: bool = False) -> None:
     for line in site.lines[:2]:
         await site.remove(line, machine, is_dismissal=is_dismissal)
 
 
-async def _replace_machine(site: Site, old: str) -> None:
+async def _replace_machine(site: SimulatedSite, old: str) -> None:
     site.machines.remove(old)
     site.machines.append(f"web-{next(site.numbers)}")
     for line in site.lines[:2]:
         await site.install(line, site.machines[-1])
 
 
-async def _end(site: Site, line: Line) -> None:
+async def _end(site: SimulatedSite, line: Line) -> None:
     for machine in site.machines:
         await site.remove(line, machine)
     line.ended_s = site.now_s
 
 
-async def is_off_for_a_while(site: Site) -> None:
+async def is_off_for_a_while(site: SimulatedSite) -> None:
     site.switch_off(site.chance.choice(site.machines), 7 * site.pace.period_s)
     await _wait(site, 7)
 
 
-async def two_go_one_after_the_other(site: Site) -> None:
+async def two_go_one_after_the_other(site: SimulatedSite) -> None:
     for machine, periods in zip(site.chance.sample(site.machines, 2), (9, 5), strict=True):
         site.switch_off(machine, periods * site.pace.period_s)
         await _wait(site, 4)
 
 
-async def leaves(site: Site) -> None:
+async def leaves(site: SimulatedSite) -> None:
     await _remove_machine(site, machine := site.chance.choice(site.machines))
     await _wait(site, 4)
     await _replace_machine(site, machine)
 
 
-async def is_dismissed(site: Site) -> None:
+async def is_dismissed(site: SimulatedSite) -> None:
     site.switch_off(machine := site.chance.choice(site.machines))
     await _wait(site, 4)
     await _remove_machine(site, machine, is_dismissal=True)
@@ -80,25 +80,25 @@ async def is_dismissed(site: Site) -> None:
     await _replace_machine(site, machine)
 
 
-async def goes_silently(site: Site) -> None:
+async def goes_silently(site: SimulatedSite) -> None:
     """At the nightly pace, the warning expires before a new machine comes."""
     site.switch_off(machine := site.chance.choice(site.machines))
     await _wait(site, 17)
     await _replace_machine(site, machine)
 
 
-async def has_two_users(site: Site) -> None:
+async def has_two_users(site: SimulatedSite) -> None:
     site.lines[0].second_user_on = site.chance.choice(site.machines)
     await _wait(site, 3)
     site.lines[0].second_user_on = ""
 
 
-def _plan_two_lines(site: Site) -> list[Line]:
+def _plan_two_lines(site: SimulatedSite) -> list[Line]:
     job, period_s = f"job-{next(site.numbers)}", site.pace.period_s
     return [Line(job, period_s, period_s * tenths // 10) for tenths in (2, 6)]
 
 
-async def registers_a_dead_line(site: Site) -> None:
+async def registers_a_dead_line(site: SimulatedSite) -> None:
     live, dead = site.chance.sample(_plan_two_lines(site), 2)
     for machine in site.machines:
         await site.install(live, machine)
@@ -108,7 +108,7 @@ async def registers_a_dead_line(site: Site) -> None:
     await _end(site, live)
 
 
-async def edits_a_schedule(site: Site) -> None:
+async def edits_a_schedule(site: SimulatedSite) -> None:
     old, new = _plan_two_lines(site)
     for machine in site.machines:
         await site.install(old, machine)
@@ -123,7 +123,7 @@ async def edits_a_schedule(site: Site) -> None:
     await _end(site, new)
 
 
-SITE_TROUBLES: list[Callable[[Site], Awaitable[None]]] = [
+SITE_TROUBLES: list[Callable[[SimulatedSite], Awaitable[None]]] = [
     is_off_for_a_while,
     two_go_one_after_the_other,
     leaves,
@@ -140,7 +140,7 @@ class Round(NamedTuple):
 
     often: str = ""
     rare: str = ""
-    site: Callable[[Site], Awaitable[None]] | None = None
+    site: Callable[[SimulatedSite], Awaitable[None]] | None = None
     mute: int = 0
 
 
@@ -155,7 +155,7 @@ def plan_rounds(seed: int) -> list[Round]:
 
 async def play_rounds(pace: Pace, seed: int, rounds: list[Round]) -> Reader:
     """Return the reader of all messages; raise ``ViolationError`` at the first broken promise."""
-    site = Site(pace, random.Random(seed))
+    site = SimulatedSite(pace, random.Random(seed))
     try:
         async with site.tasks:
             for line in (Line("often", pace.period_s, 0), Line("rare", pace.rare_period_s, 240, 1)):
@@ -171,7 +171,7 @@ async def play_rounds(pace: Pace, seed: int, rounds: list[Round]) -> Reader:
     return site.reader
 
 
-async def _play_round(site: Site, planned: Round) -> None:
+async def _play_round(site: SimulatedSite, planned: Round) -> None:
     lasting = site.lines[:2]
     for line, name in zip(lasting, planned[:2], strict=True):
         line.fates = ["succeeds"] * site.chance.randrange(3) + JOB_TROUBLES.get(name, [])
@@ -185,7 +185,7 @@ async def _play_round(site: Site, planned: Round) -> None:
     await asyncio.sleep(max(SETTLE_S, 3 * site.pace.rare_period_s))
 
 
-async def _mute_notifier(site: Site, periods: int) -> None:
+async def _mute_notifier(site: SimulatedSite, periods: int) -> None:
     if periods:
         await _wait(site, site.chance.randrange(4))
         site.can_deliver = False

@@ -13,13 +13,13 @@ from gorilla.service.jobs.instability import STEADY_FAILURES, STEADY_SUCCESSES
 from gorilla.service.jobs.states import compute_job_status
 from gorilla.service.jobs.views import build_job_view
 from gorilla.wire.schedules import ATTEMPTS_MAX
-from tests.support.api.job_sites import DAILY, HOURLY, MINUTELY, PAIR, Site, at, watch
+from tests.support.api.job_sites import DAILY, HOURLY, MINUTELY, PAIR, JobMachines, at, watch
 from tests.support.api.jobs import wall_ms
 from tests.support.domain.builders import raised
 from tests.support.service.node import Node, on_virtual_time
 
 
-async def collect(site: Site, seconds: int, step_s: int = 20) -> list[str]:
+async def collect(site: JobMachines, seconds: int, step_s: int = 20) -> list[str]:
     told = []
     for _ in range(seconds // step_s):
         await asyncio.sleep(step_s)
@@ -102,7 +102,7 @@ async def test_a_restored_lease_shows_no_hang():
     await site.extend(await site.begin(at(3, 1)), 400)
     assert await site.causes() == ["hanging"]
 
-    restored = Site(
+    restored = JobMachines(
         MINUTELY, Node(table=LockTable(build_restored_state(site.node.replica.table, 0, 0)))
     )
 
@@ -225,7 +225,7 @@ async def test_a_missed_schedule_is_named_and_has_the_cure_if_a_new_one_has_just
 @pytest.mark.parametrize("is_crontab", [False, True])
 @on_virtual_time
 async def test_the_remedy_says_how_to_repeat_the_latest_missed_run(is_crontab):
-    site = Site(HOURLY)
+    site = JobMachines(HOURLY)
     site.is_crontab = is_crontab
     await site.cron(at(), PAIR)
 
@@ -283,7 +283,7 @@ def view_job(site, now_ms):
 @pytest.mark.parametrize("has_ended", [False, True])
 @on_virtual_time
 async def test_a_change_advises_no_repetition_if_the_jobs_body_has_a_later_run(has_ended):
-    site = Site(MINUTELY)
+    site = JobMachines(MINUTELY)
     site.is_crontab = True
 
     def view():
@@ -305,7 +305,7 @@ async def test_a_change_advises_no_repetition_if_the_jobs_body_has_a_later_run(h
 
 @on_virtual_time
 async def test_a_remedy_advises_no_more_attempts_than_a_job_may_have():
-    site = Site(DAILY)
+    site = JobMachines(DAILY)
     site.is_crontab = True
     for minute in range(ATTEMPTS_MAX):
         await site.cron(at(3, minute), code=1, attempts=ATTEMPTS_MAX)
@@ -323,7 +323,7 @@ async def test_a_remedy_advises_no_more_attempts_than_a_job_may_have():
 @pytest.mark.parametrize(("code", "causes"), [(0, []), (1, ["exitCode"])])
 @on_virtual_time
 async def test_a_registered_job_had_no_problem_before_its_first_start(code, causes):
-    site = Site(DAILY)
+    site = JobMachines(DAILY)
     await site.register(at())
     assert await site.look(at(0, 1)) == []
 
@@ -334,7 +334,7 @@ async def test_a_registered_job_had_no_problem_before_its_first_start(code, caus
 
 @on_virtual_time
 async def test_of_two_schedules_that_were_registered_together_the_dead_one_is_missed():
-    site = Site(DAILY)
+    site = JobMachines(DAILY)
     await site.register(at())
     await site.register(at(), schedule="0 2 * * *")
     await site.cron(at(2), schedule="0 2 * * *")
@@ -349,7 +349,7 @@ async def test_of_two_schedules_that_were_registered_together_the_dead_one_is_mi
 @pytest.mark.parametrize("paused_at", [at(1), at(3, 10)])
 @on_virtual_time
 async def test_a_registration_in_a_pause_record_of_release_0_5_excuses_no_miss(paused_at):
-    site = Site(DAILY)
+    site = JobMachines(DAILY)
     await site.register(at())
     site.set_time(paused_at)
     await site.send("PUT", "jobs/job/pause", {"for": 60})
@@ -386,7 +386,7 @@ async def test_each_further_missing_machine_and_each_return_is_reported():
 
 @on_virtual_time
 async def test_a_missing_machine_is_named_with_the_schedule_that_it_has_dropped():
-    site, told = Site(HOURLY), []
+    site, told = JobMachines(HOURLY), []
     for hour in range(9):
         await site.cron(at(hour), PAIR if hour < 6 else "web-2")
         await site.cron(at(hour, 20), PAIR if hour < 3 else "web-1", schedule="20 * * * *")
@@ -450,7 +450,7 @@ async def test_a_machine_that_has_left_is_no_lost_standby_and_no_recovery():
 
 async def play_two_jobs(often: dict[int, str], rarely: dict[int, str]) -> list[tuple[str, str]]:
     """Return what is told if, from the given hours on, only these machines start each job."""
-    site, told, machines = Site(HOURLY), [], [PAIR, PAIR]
+    site, told, machines = JobMachines(HOURLY), [], [PAIR, PAIR]
     for hour in range(48):
         machines = [often.get(hour, machines[0]), rarely.get(hour, machines[1])]
         await site.cron(at(hour), machines[0], job="often")
@@ -480,7 +480,7 @@ async def test_a_machine_that_had_dropped_one_job_is_reported_again_when_it_stop
 
 @on_virtual_time
 async def test_a_machine_that_is_back_but_leaves_out_a_job_is_reported_for_that_job():
-    site, told = Site(HOURLY), []
+    site, told = JobMachines(HOURLY), []
     for hour in range(8):
         await site.cron(at(hour), "web-1" if hour in {3, 4} else PAIR, job="back")
         await site.cron(at(hour, 1), PAIR if hour < 4 else "web-1", grace=9_000)
@@ -492,7 +492,7 @@ async def test_a_machine_that_is_back_but_leaves_out_a_job_is_reported_for_that_
 
 @on_virtual_time
 async def test_a_warning_outside_the_prefix_does_not_count_as_reported():
-    site, told = Site(HOURLY), []
+    site, told = JobMachines(HOURLY), []
     for hour in range(9):
         await site.cron(at(hour), PAIR if hour < 5 else "web-1", job="theirs")
         if hour % 2 == 0:
@@ -504,7 +504,7 @@ async def test_a_warning_outside_the_prefix_does_not_count_as_reported():
 
 @on_virtual_time
 async def test_a_limit_does_not_cut_off_a_machine_behind_the_jobs_of_another():
-    site = Site(HOURLY)
+    site = JobMachines(HOURLY)
     for hour in range(5):
         for job, standby in (("a", "web-2"), ("b", "web-2"), ("c", "web-3")):
             await site.cron(at(hour), f"web-1 {standby * (hour < 3)}", job=job)
@@ -619,7 +619,7 @@ async def test_a_replaced_schedule_is_not_missed_when_its_successor_ends():
 # Unstable jobs
 
 
-async def play_minutes(site: Site, outcomes: str) -> dict[int, str]:
+async def play_minutes(site: JobMachines, outcomes: str) -> dict[int, str]:
     """Let a job fail (F), succeed (s) or not start (-) each minute; return the titles by minute."""
     told, has_problem = {}, False
     for minute, outcome in enumerate(outcomes, 1):
@@ -653,7 +653,7 @@ async def test_a_job_that_keeps_changing_is_reported_once_and_again_when_it_has_
 @pytest.mark.parametrize(("last", "title"), [(0, "has recovered"), (1, "fails steadily")])
 @on_virtual_time
 async def test_an_unstable_job_with_few_runs_settles_after_about_an_hour(last, title):
-    site, told = Site("*/20 * * * *"), {}
+    site, told = JobMachines("*/20 * * * *"), {}
     for step, code in enumerate([0, 1, 0, 1, *[last] * 5]):
         await site.cron(at(0, 20 * step), code=code)
         if await site.look(at(0, 20 * step + 6)):

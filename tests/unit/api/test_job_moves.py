@@ -15,16 +15,18 @@ from gorilla.service.access.authentication import AccessMode
 from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.jobs import JobListBody
 from tests.support.api.access import grant
-from tests.support.api.job_sites import DAILY, HOURLY, MINUTELY, PAIR, Site, at, watch
+from tests.support.api.job_sites import DAILY, HOURLY, MINUTELY, PAIR, JobMachines, at, watch
 from tests.support.service.node import Node, on_virtual_time
 
 LATER, EVENING = "0 4 * * *", "0 18 * * *"
 DIFFER = ["schedulesDiffer"]
 
 
-async def watch_crontabs(machines: str = PAIR, days: int = 3, schedules: Any = (DAILY,)) -> Site:
+async def watch_crontabs(
+    machines: str = PAIR, days: int = 3, schedules: Any = (DAILY,)
+) -> JobMachines:
     """Return a job whose lines have run on so many days, up to the first of ``at``."""
-    site = Site(DAILY)
+    site = JobMachines(DAILY)
     site.is_crontab = True
     for machine in machines.split():
         for schedule in schedules:
@@ -36,12 +38,12 @@ async def watch_crontabs(machines: str = PAIR, days: int = 3, schedules: Any = (
     return site
 
 
-async def move(site: Site, time: str, machine: str, old=DAILY, new=LATER, **fields) -> None:
+async def move(site: JobMachines, time: str, machine: str, old=DAILY, new=LATER, **fields) -> None:
     await site.register(time, machine, schedule=new, **fields)
     await site.leave("", machine, schedule=old)
 
 
-async def play_nights(site: Site, days: range, old: str, new: str) -> list[str]:
+async def play_nights(site: JobMachines, days: range, old: str, new: str) -> list[str]:
     told = []
     for day in days:
         await site.cron(at(24 * day + 3), old)
@@ -264,7 +266,7 @@ async def test_retiring_a_schedule_during_a_move_ends_the_warning_until_it_is_st
 @on_virtual_time
 async def test_machines_with_tokens_of_their_own_are_compared_under_enforced_access():
     node = Node()
-    site = Site(DAILY, node, access=node.access(AccessMode.ENFORCE))
+    site = JobMachines(DAILY, node, access=node.access(AccessMode.ENFORCE))
     site.is_crontab = True
     for machine in ("web-1", "web-2"):
         made = await node.tokens.create(machine, [grant(Right.LOOK, Right.LOCK)], by="test")
@@ -331,7 +333,7 @@ async def test_a_move_does_not_hide_that_the_last_run_failed():
 
 
 class Notifier:
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: JobMachines) -> None:
         self._site, self._checkpoint = site, {"since": site.reader.since_ms}
 
     async def look(self, time: str) -> list[Message]:
@@ -352,7 +354,7 @@ async def play_downtime(
     rare_back_h: int, hours: int = 60, rare_every_h: int = 12
 ) -> list[tuple[str, bool]]:
     """Return the messages if web-2 stops at 35:00, and starts the hourly job again at 40:00."""
-    site, messages = Site(HOURLY), []
+    site, messages = JobMachines(HOURLY), []
     notifier = Notifier(site)
     for hour in range(hours):
         await site.cron(at(hour), "web-1" if 35 <= hour < 40 else PAIR, job="often")
@@ -386,7 +388,7 @@ async def test_a_job_that_a_returned_machine_still_leaves_out_is_a_new_warning()
 async def test_a_reboot_at_a_nightly_due_time_is_one_warning_and_one_recovery(
     down_minutes, subject
 ):
-    site, messages = Site(MINUTELY), []
+    site, messages = JobMachines(MINUTELY), []
     notifier = Notifier(site)
     for day in (-3, -2, -1):
         await site.cron(at(24 * day + 3), PAIR, job="nightly", schedule=DAILY)

@@ -1,7 +1,7 @@
 """Concurrent offers are batched into one entry, and a single caller is never delayed."""
 
 from gorilla.consensus.raft.offers import BATCH_FILL_WAIT_S_MAX, IN_FLIGHT_WAIT_S_MAX, BatchingTimer
-from tests.support.consensus.engines import Cluster
+from tests.support.consensus.engines import EngineCluster
 
 
 def entry(gathering: BatchingTimer, commands: int, now: float) -> None:
@@ -52,7 +52,7 @@ def test_commands_that_did_not_fit_go_into_the_next_entry_without_delay() -> Non
 
 
 def test_leader_briefly_delays_an_entry_that_has_fewer_commands_than_the_previous_entry() -> None:
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     for number in range(1, 4):
         assert cluster.acquire(leader, number, lock=f"l{number}")

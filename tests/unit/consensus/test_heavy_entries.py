@@ -3,7 +3,7 @@
 from gorilla.domain import codec
 from gorilla.domain.commands import AcquireAll, Batch
 from gorilla.domain.limits import ENTRY_WEIGHT_MAX
-from tests.support.consensus.engines import Cluster
+from tests.support.consensus.engines import EngineCluster
 
 GROUPS = 100
 LOCKS = 64
@@ -20,7 +20,7 @@ def heavy_batch(node):
 
 def without_acknowledgements():
     """Return a cluster whose leader has got a heavy batch from a follower, and commits nothing."""
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader, follower = cluster.elect(), cluster.followers()[0]
     cluster.filter = lambda _from, _to, message: message["type"] != "next_node_idx"
     assert follower.engine.submit_batch(7, heavy_batch(follower))
@@ -61,7 +61,7 @@ def test_a_batch_that_is_partly_in_the_log_is_not_refused():
 
 
 def test_a_malformed_batch_is_dropped_without_delaying_other_batches():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
 
     assert leader.engine.submit_batch(1, b"nonsense")

@@ -21,7 +21,7 @@ from gorilla.consensus.codec import (
 )
 from gorilla.consensus.raft import library
 from gorilla.service.ports import Member
-from tests.support.consensus.engines import Cluster
+from tests.support.consensus.engines import EngineCluster
 from tests.support.tree import ROOT
 
 SOURCE = Path(library.__file__).read_text()
@@ -68,7 +68,7 @@ def test_raft_core_declares_no_replicated_method():  # H20
 
 
 def test_library_is_configured_without_its_own_thread_fork_or_files():  # H22, H29, H38, H45
-    cluster = Cluster(1)
+    cluster = EngineCluster(1)
     node = cluster.nodes["a"]
     core, conf = node.engine._core, node.engine._core.conf
     assert conf.autoTick is False
@@ -169,7 +169,7 @@ def test_journal_provides_every_method_that_the_library_calls_on_its_log():
 
 
 def test_log_entry_is_a_two_byte_prefix_followed_by_the_payload():
-    node = Cluster(1).elect()
+    node = EngineCluster(1).elect()
     node.engine._core.write(b"payload")
     assert node.journal[-1][0] == b"\x00Ppayload"
 

@@ -15,7 +15,7 @@ from random import Random
 from typing import Any, TypeVar
 
 from tests.support.conformance.clients import Client, Driver
-from tests.support.conformance.clusters import Cluster, UndecidedError
+from tests.support.conformance.clusters import ScenarioCluster, UndecidedError
 from tests.support.conformance.history import Call, Grant
 from tests.support.conformance.lives.history import LifeBlock, LifeHistory
 from tests.support.conformance.lives.styles import Style
@@ -84,7 +84,7 @@ class Life(Play):
         client: Client,
         style: Style,
         driver: Driver,
-        cluster: Cluster,
+        cluster: ScenarioCluster,
         stranded: int,
     ) -> None:
         name = f"l{secrets.token_hex(3)}"

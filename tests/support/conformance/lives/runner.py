@@ -10,7 +10,7 @@ from random import Random
 from tests.support.conformance import proxy
 from tests.support.conformance.clients import Client, Driver, build_drivers
 from tests.support.conformance.clusters import (
-    Cluster,
+    ScenarioCluster,
     UndecidedError,
     running_cluster,
     stranded_node,
@@ -112,7 +112,11 @@ async def _play_all(
 
 
 async def _play(
-    result: Result, variables: dict[str, str], directory: Path, cluster: Cluster, stranded: int
+    result: Result,
+    variables: dict[str, str],
+    directory: Path,
+    cluster: ScenarioCluster,
+    stranded: int,
 ) -> None:
     undecided = []
     driver = await Driver.start(result.client, result.tree, directory, variables)

@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-from typing import Any
 
 import msgspec
 import pytest
@@ -13,41 +12,18 @@ from gorilla.cli.jobs.remedies import suggest_remedies
 from gorilla.cli.jobs.views import format_job, format_job_row, summarize_findings
 from gorilla.cli.lock.views import describe_job_condition, format_job_counts, format_job_state
 from gorilla.cli.terminal.tables import render_view
-from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from gorilla.wire.jobs import JobBody, JobListBody
-from tests.support.api.jobs import JobApi
+from tests.support.api.job_sites import HOURLY, MINUTELY, JobMachines, at
 from tests.support.service.node import on_virtual_time
 
 
-class Site(JobApi):
-    """One job, on machines whose names the owners don't show. Times are on 1 March 2027."""
+async def read_job(site: JobMachines) -> JobBody:
+    return msgspec.convert(await site.show(), JobBody)
 
-    def __init__(self, schedule: str = "* * * * *", **provenance: Any) -> None:
-        super().__init__()
-        self._schedule, self._provenance = schedule, provenance
 
-    def name(self, caller: str) -> dict[str, str]:
-        user, _, machine = caller.rpartition("@")
-        return encode_provenance_headers(
-            JobProvenance(machine=machine, user=user, **self._provenance)
-        )
-
-    async def begin(self, at: str, caller: str = "root@web-1", **fields: Any) -> Any:
-        self.set_time(f"2027-03-01 {at}")
-        body = {"owner": caller.encode().hex(), "timeout": 300, "schedule": self._schedule}
-        return await self.send("POST", "locks/job", body | fields, **self.name(caller))
-
-    async def cron(self, at: str, callers: str = "root@web-1", code: int = 0, **fields) -> None:
-        for caller in callers.split():
-            if "token" in (grant := await self.begin(at, caller, **fields)):
-                await self.finish(grant, f"exitCode={code}")
-
-    async def job(self) -> JobBody:
-        return msgspec.convert(await self.show(), JobBody)
-
-    async def summary(self) -> str:
-        page = msgspec.convert(await self.list(), JobListBody)
-        return format_job_counts(page.counts, page.jobs)
+async def read_summary(site: JobMachines) -> str:
+    page = msgspec.convert(await site.list(), JobListBody)
+    return format_job_counts(page.counts, page.jobs)
 
 
 def show(job: JobBody) -> str:
@@ -67,17 +43,17 @@ def as_of_0_5_0(job: JobBody) -> JobBody:
 )
 @on_virtual_time
 async def test_stuck_run_has_one_name_in_every_view_and_no_catch_up_command(is_alive, name, words):
-    site = Site()
-    await site.cron("03:00")
-    grant = await site.begin("03:01")
+    site = JobMachines(MINUTELY)
+    await site.cron(at(3))
+    grant = await site.begin(at(3, 1))
     await asyncio.sleep(200)
     if is_alive:
         await site.send("PUT", f"locks/job/{grant['token']}", {"timeout": 300})
-    job = await site.job()
+    job = await read_job(site)
 
     assert job.state == "missed"
     assert format_job_state(job) == format_job_state(job, job.schedules[0]) == (name, "bad")
-    assert await site.summary() == f"0 of 1 job is on time; 1 {name}"
+    assert await read_summary(site) == f"0 of 1 job is on time; 1 {name}"
     for text in (show(job), describe_job_condition(job), *[*summarize_findings([job])][:1]):
         assert words in text
         assert not re.search("gorilla run job|too slow|overrun|missed the|missed a", text)
@@ -86,12 +62,13 @@ async def test_stuck_run_has_one_name_in_every_view_and_no_catch_up_command(is_a
 
 @on_virtual_time
 async def test_job_shows_its_description_and_the_machines_of_schedules_and_runs():
-    site = Site("0 * * * *", description="Copy the \u202eorders", is_crontab=True)
+    site = JobMachines(HOURLY)
+    site.description, site.is_crontab = "Copy the \u202eorders", True
     for hour in range(8):
-        await site.cron(f"0{hour}:00", "root@web-1 root@web-2" if hour < 4 else "root@web-1")
+        await site.cron(at(hour), "root@web-1 root@web-2" if hour < 4 else "root@web-1")
     body = {"owner": "cron", "schedule": "0 * * * *"}
-    await site.send("PUT", "jobs/job", body, **site.name("www@web-3"))
-    job = await site.job()
+    await site.send("PUT", "jobs/job", body, **site.identify("www@web-3"))
+    job = await read_job(site)
 
     shown = show(job)
 
@@ -109,10 +86,11 @@ async def test_job_shows_its_description_and_the_machines_of_schedules_and_runs(
 
 @on_virtual_time
 async def test_job_of_a_crontab_without_attempts_left_is_repeated_with_one_more():
-    site = Site("0 * * * *", is_crontab=True)
-    await site.cron("03:00", code=3, attempts=1)
+    site = JobMachines(HOURLY)
+    site.is_crontab = True
+    await site.cron(at(3), code=3, attempts=1)
 
-    shown = " ".join(show(await site.job()).split())
+    shown = " ".join(show(await read_job(site)).split())
 
     assert shown.endswith("crontab line, with --attempts 2. gorilla job run job")
     assert "label forget" not in shown
@@ -120,10 +98,11 @@ async def test_job_of_a_crontab_without_attempts_left_is_repeated_with_one_more(
 
 @on_virtual_time
 async def test_job_of_a_crontab_is_repeated_on_the_named_machines():
-    site = Site("0 * * * *", is_crontab=True)
-    await site.cron("03:00", "root@web-1 root@web-2", code=3)
+    site = JobMachines(HOURLY)
+    site.is_crontab = True
+    await site.cron(at(3), "root@web-1 root@web-2", code=3)
 
-    shown = show(await site.job())
+    shown = show(await read_job(site))
 
     assert "job run command below on web-1 or web-2" in shown
     assert "type the command of the job's crontab line." in shown
@@ -132,10 +111,10 @@ async def test_job_of_a_crontab_is_repeated_on_the_named_machines():
 
 @on_virtual_time
 async def test_unstable_job_and_shared_job_are_warnings_while_the_state_is_ok():
-    site = Site()
+    site = JobMachines(MINUTELY)
     for minute in range(8):
-        await site.cron(f"03:0{minute}", "ann@web-1 bob@web-1", code=1 - minute % 2)
-    job = await site.job()
+        await site.cron(at(3, minute), "ann@web-1 bob@web-1", code=1 - minute % 2)
+    job = await read_job(site)
 
     shown = show(job)
 
@@ -149,36 +128,36 @@ async def test_unstable_job_and_shared_job_are_warnings_while_the_state_is_ok():
 
 @on_virtual_time
 async def test_ended_schedule_says_when_and_by_whom_until_it_is_started_again():
-    site = Site()
-    await site.cron("03:00")
+    site = JobMachines(MINUTELY)
+    await site.cron(at(3))
     body = {"owner": "anna", "machine": "web-1"}
-    await site.send("POST", "jobs/job/leave", body, **site.name("root@web-1"))
+    await site.send("POST", "jobs/job/leave", body, **site.identify("root@web-1"))
 
-    ended = show(await site.job())
-    await site.cron("03:05")
+    ended = show(await read_job(site))
+    await site.cron(at(3, 5))
 
     assert re.search(r"ended +\* \* \* \* \*, at 2027-03-01 03:00:00 UTC, by web-1\n", ended)
-    assert ", by web-1" not in show(await site.job())
+    assert ", by web-1" not in show(await read_job(site))
 
 
 @on_virtual_time
 async def test_remedy_for_several_users_fits_the_terminal():
-    site = Site()
-    await site.cron("03:00", "anna@web-1 ben@web-1")
-    await site.cron("03:01", "anna@web-1 ben@web-1")
+    site = JobMachines(MINUTELY)
+    await site.cron(at(3), "anna@web-1 ben@web-1")
+    await site.cron(at(3, 1), "anna@web-1 ben@web-1")
 
-    [remedy] = suggest_remedies(await site.job())
+    [remedy] = suggest_remedies(await read_job(site))
 
     assert max(map(len, render_view(remedy, 60))) <= 60
 
 
 @on_virtual_time
 async def test_node_of_0_5_0_still_gets_a_problem_and_the_commands_that_end_it():
-    site = Site("0 * * * *")
-    await site.cron("03:00", code=3, attempts=1)
-    failed = show(as_of_0_5_0(await site.job()))
+    site = JobMachines(HOURLY)
+    await site.cron(at(3), code=3, attempts=1)
+    failed = show(as_of_0_5_0(await read_job(site)))
     site.set_time("2027-03-01 05:45")
-    missed = show(as_of_0_5_0(await site.job()))
+    missed = show(as_of_0_5_0(await read_job(site)))
 
     assert re.search("problem +the run for .* failed with exit code 3", failed)
     assert "MACHINE" in failed
@@ -190,9 +169,10 @@ async def test_node_of_0_5_0_still_gets_a_problem_and_the_commands_that_end_it()
 
 @on_virtual_time
 async def test_job_run_is_proposed_once_even_if_the_node_does_not_know_it():
-    site = Site("0 * * * *", is_crontab=True)
-    await site.cron("03:00", code=3)
-    job = await site.job()
+    site = JobMachines(HOURLY)
+    site.is_crontab = True
+    await site.cron(at(3), code=3)
+    job = await read_job(site)
     remedy = "To repeat the run, type the command of its crontab line on web-1."
     of_0_6_0 = replace(job, findings=(replace(job.findings[0], remedy=remedy, command=UNSET),))
 

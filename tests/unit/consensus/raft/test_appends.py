@@ -7,11 +7,11 @@ from gorilla.consensus.raft.library import FailStopError
 from gorilla.consensus.raft.offers import IN_FLIGHT_WAIT_S_MAX
 from gorilla.domain.outcomes import Granted
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, acknowledgement, append_message
+from tests.support.consensus.engines import EngineCluster, acknowledgement, append_message
 
 
 def test_an_acknowledgement_from_an_earlier_term_commits_nothing():  # H6
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     for follower in cluster.followers():
         cluster.cut.add((leader.name, follower.name))
@@ -32,7 +32,7 @@ def test_an_acknowledgement_from_an_earlier_term_commits_nothing():  # H6
 
 
 def test_duplicate_append_drops_no_acknowledged_entry():  # H5
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     kept = []
@@ -56,7 +56,7 @@ def test_duplicate_append_drops_no_acknowledged_entry():  # H5
 
 
 def test_an_old_append_does_not_commit_entries_after_the_last_index_that_it_matches():  # H5
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     cluster.isolate(old.name)
     cluster.acquire(old, 1, lock="tail")
@@ -75,7 +75,7 @@ def test_an_old_append_does_not_commit_entries_after_the_last_index_that_it_matc
 
 
 def test_a_follower_stops_if_the_leader_contradicts_a_committed_entry():  # H5
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 4))
     follower = cluster.followers()[0]
@@ -92,7 +92,7 @@ def test_a_follower_stops_if_the_leader_contradicts_a_committed_entry():  # H5
 
 
 def test_command_from_a_later_version_stops_the_node_before_it_enters_the_log():  # H19
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     last = leader.journal.last_index
@@ -104,7 +104,7 @@ def test_command_from_a_later_version_stops_the_node_before_it_enters_the_log():
 
 
 def test_a_diverged_follower_is_caught_up_in_a_few_heartbeats():  # H27
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     cluster.isolate(old.name)
     for number in range(1, 60):
@@ -131,7 +131,7 @@ def test_a_diverged_follower_is_caught_up_in_a_few_heartbeats():  # H27
 
 def test_conflict_search_never_goes_back_past_acknowledged_entries():
     """A follower steps back over a term as a whole, entries that it acknowledged included."""
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     # Entries that both followers have but don't know are committed; then one that they lack.
     cluster.filter = lambda _from, to, message: (
@@ -174,7 +174,7 @@ def test_conflict_search_never_goes_back_past_acknowledged_entries():
 
 
 def test_a_follower_restarted_in_the_same_term_is_caught_up():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     cluster.fill(leader, range(1, 6))
@@ -192,7 +192,7 @@ def test_a_follower_restarted_in_the_same_term_is_caught_up():
 def test_lagging_follower_gets_a_bounded_number_of_bytes_per_iteration(monkeypatch):
     monkeypatch.setattr(leading, "SENT_BYTES_PER_ITERATION_MAX", 2_000)
     monkeypatch.setattr(raft_core, "APPEND_BYTES_MAX", 500)
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     away = cluster.followers()[0]
     cluster.isolate(away.name)

@@ -10,7 +10,7 @@ from gorilla.consensus.journal import CorruptJournalError
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.snapshots.store import SnapshotFailedError
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster
+from tests.support.consensus.engines import EngineCluster
 from tests.support.consensus.journals import Killed, kill_at
 
 LOCKS = 14
@@ -18,7 +18,7 @@ LOCKS = 14
 
 @pytest.mark.parametrize("power", [False, True])
 def test_every_acknowledged_grant_survives_after_all_nodes_were_killed(power):  # H2, H3, H8
-    cluster = Cluster(settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     cluster.fill(leader, range(1, 40))
     assert len(leader.outcomes) == 39
@@ -34,7 +34,7 @@ def test_every_acknowledged_grant_survives_after_all_nodes_were_killed(power):  
 
 def small_node():
     """Return a single-node cluster, and its node, that compacts and rotates very often."""
-    cluster = Cluster(1, settings=EngineSettings(compact_entries=4))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_entries=4))
     node = cluster.nodes["a"]
     node.segment_bytes = 600
     cluster.restart("a")
@@ -89,7 +89,7 @@ def test_node_killed_at_any_moment_keeps_every_acknowledged_grant(power):
 
 
 def test_a_vote_survives_a_restart():  # H9
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.elect()
     node = cluster.followers()[0]
     term, vote = node.journal.getCurrentTerm(), node.journal.getVotedForNodeId()
@@ -106,7 +106,7 @@ def test_a_vote_survives_a_restart():  # H9
 
 
 def test_restarted_node_does_not_apply_uncommitted_entries():  # H8
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 10))
     cluster.isolate(leader.name)
@@ -124,7 +124,7 @@ def test_restarted_node_does_not_apply_uncommitted_entries():  # H8
 
 
 def test_the_log_is_shortened_only_after_the_snapshot_is_on_disk():  # H3, H21
-    cluster = Cluster(1, settings=EngineSettings(compact_entries=10))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_entries=10))
     node = cluster.elect()
     node.holds_offloads = True
     cluster.fill(node, range(1, 20))
@@ -141,7 +141,7 @@ def test_the_log_is_shortened_only_after_the_snapshot_is_on_disk():  # H3, H21
 
 
 def test_node_killed_while_its_snapshot_is_written_recovers_from_its_log():  # H21
-    cluster = Cluster(1, settings=EngineSettings(compact_entries=4))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_entries=4))
     node = cluster.elect()
     node.holds_offloads = True
     cluster.fill(node, range(1, 20))
@@ -153,7 +153,7 @@ def test_node_killed_while_its_snapshot_is_written_recovers_from_its_log():  # H
 
 
 def test_a_log_whose_snapshot_is_gone_is_refused():  # H2, H22
-    cluster = Cluster(1, settings=EngineSettings(compact_entries=4))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_entries=4))
     node = cluster.elect()
     cluster.fill(node, range(1, 20))
     node.kill()
@@ -163,7 +163,7 @@ def test_a_log_whose_snapshot_is_gone_is_refused():  # H2, H22
 
 
 def test_node_recovers_from_a_snapshot_ahead_of_the_journal():  # H2
-    cluster = Cluster(settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     away = cluster.followers()[0]
     cluster.isolate(away.name)

@@ -6,11 +6,11 @@ import pytest
 
 from gorilla.domain.outcomes import Granted
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster
+from tests.support.consensus.engines import EngineCluster
 
 
 def test_a_returning_node_does_not_depose_the_leader():  # H32
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     term = leader.engine.view().term
     away = cluster.followers()[0]
@@ -28,7 +28,7 @@ def log_end(node):
 
 
 def test_pre_vote_is_denied_while_the_leader_is_heard():  # H32
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     asker, other = cluster.followers()
     term = leader.engine.view().term
@@ -51,7 +51,7 @@ def answers(node, kind):
 
 
 def test_vote_is_denied_while_the_leader_is_heard_except_in_a_transfer():  # H32
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     asker, other = cluster.followers()
     term = leader.engine.view().term
@@ -66,7 +66,7 @@ def test_vote_is_denied_while_the_leader_is_heard_except_in_a_transfer():  # H32
 
 
 def test_clock_advancing_within_an_iteration_does_not_bypass_the_pre_vote():  # H32
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     away = cluster.followers()[0]
     term = away.engine.view().term
@@ -86,7 +86,7 @@ def test_clock_advancing_within_an_iteration_does_not_bypass_the_pre_vote():  # 
 
 
 def test_leader_without_a_majority_steps_down_and_refuses_commands():  # H43
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.isolate(leader.name)
     cluster.run(1.3)
@@ -96,7 +96,7 @@ def test_leader_without_a_majority_steps_down_and_refuses_commands():  # H43
 
 
 def test_a_node_told_that_its_term_is_stale_adopts_the_higher_term():  # H33
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     term = leader.engine.view().term
@@ -108,7 +108,7 @@ def test_a_node_told_that_its_term_is_stale_adopts_the_higher_term():  # H33
 
 
 def test_a_duplicate_vote_is_counted_once():  # H49
-    cluster = Cluster(5)
+    cluster = EngineCluster(5)
     leader = cluster.elect()
     cluster.isolate(leader.name)
     candidate, voter, *_ = cluster.followers()
@@ -134,7 +134,7 @@ def test_a_duplicate_vote_is_counted_once():  # H49
 
 
 def test_leaving_leader_transfers_leadership_before_an_election_timeout():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     leader.engine.begin_step_down()
     assert not cluster.acquire(leader, 1)
@@ -143,7 +143,7 @@ def test_leaving_leader_transfers_leadership_before_an_election_timeout():
 
 
 def test_leadership_is_handed_over_only_after_in_flight_commands_commit():  # H44
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     assert cluster.acquire(leader, 1)
     leader.engine.begin_step_down()
@@ -156,7 +156,7 @@ def test_leadership_is_handed_over_only_after_in_flight_commands_commit():  # H4
 
 
 def test_leadership_is_not_handed_over_while_an_entry_is_uncommitted():  # H44
-    cluster = Cluster(5)
+    cluster = EngineCluster(5)
     leader = cluster.elect()
     furthest, *others = cluster.followers()
     cluster.cut = {(leader.name, other.name) for other in others}
@@ -174,7 +174,7 @@ def test_leadership_is_not_handed_over_while_an_entry_is_uncommitted():  # H44
 
 
 def test_no_expiry_entry_is_written_after_the_successor_is_told_to_take_over():  # H44
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     term = leader.engine.view().term
     assert cluster.acquire(leader, 1, ttl_ms=300)
@@ -196,7 +196,7 @@ def test_no_expiry_entry_is_written_after_the_successor_is_told_to_take_over(): 
 
 
 def test_only_one_member_is_asked_to_take_over():  # H44
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     quick, slow = cluster.followers()
     cluster.cut = {(slow.name, leader.name)}
@@ -222,7 +222,7 @@ def test_only_one_member_is_asked_to_take_over():  # H44
 
 
 def test_lease_expiry_resumes_when_no_member_takes_over():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.filter = lambda _frm, _to, message: message["type"] != "timeout_now"
     assert cluster.acquire(leader, 1, ttl_ms=300)
@@ -237,7 +237,7 @@ def test_lease_expiry_resumes_when_no_member_takes_over():
 
 @pytest.mark.parametrize("seed", range(12))
 def test_a_dead_leader_is_replaced_before_the_election_timeout(seed):
-    cluster = Cluster(seed=seed)
+    cluster = EngineCluster(seed=seed)
     leader = cluster.elect()
     cluster.remove(leader.name)
     cluster.run(0.6)
@@ -246,7 +246,7 @@ def test_a_dead_leader_is_replaced_before_the_election_timeout(seed):
 
 @pytest.mark.parametrize("seed", range(12))
 def test_split_vote_after_the_leader_dies_is_retried_quickly(seed):
-    cluster = Cluster(seed=seed)
+    cluster = EngineCluster(seed=seed)
     cluster.remove(cluster.elect().name)
     for node in cluster.nodes.values():
         election = node.engine._election
@@ -259,7 +259,7 @@ def test_split_vote_after_the_leader_dies_is_retried_quickly(seed):
 
 
 def test_broken_link_to_one_follower_causes_no_election():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     term = leader.engine.view().term
     follower = cluster.followers()[0]
@@ -275,7 +275,7 @@ PAIRS = [(one, two) for one in "abc" for two in "abc" if one != two]
 
 @pytest.mark.parametrize("cut", PAIRS, ids="-x-".join)
 def test_stable_leader_is_elected_despite_a_one_way_link(cut):
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.cut = {cut}
     cluster.run(6)
     serving = [n for n in cluster.nodes.values() if n.engine.view().leader == n.engine.me]
@@ -288,7 +288,7 @@ def test_stable_leader_is_elected_despite_a_one_way_link(cut):
 
 
 def test_leader_that_can_send_but_not_receive_is_replaced():
-    cluster = Cluster()
+    cluster = EngineCluster()
     deaf = cluster.elect()
     cluster.cut = {(n.name, deaf.name) for n in cluster.followers()}
     cluster.run(6)
@@ -297,7 +297,7 @@ def test_leader_that_can_send_but_not_receive_is_replaced():
 
 
 def test_nodes_that_all_restart_at_once_elect_a_leader():
-    cluster = Cluster(5)
+    cluster = EngineCluster(5)
     leader = cluster.elect()
     cluster.fill(leader, range(1, 4))
     for name in list(cluster.nodes):
@@ -308,7 +308,7 @@ def test_nodes_that_all_restart_at_once_elect_a_leader():
 
 
 def test_up_to_date_node_is_elected_even_if_a_lagging_node_campaigns_first():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     behind, ahead = cluster.followers()
     cluster.isolate(behind.name)

@@ -11,13 +11,13 @@ from gorilla.consensus.journal import JournalFailedError
 from gorilla.consensus.raft.library import FailStopError
 from gorilla.domain.outcomes import Granted, Held
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, acknowledgement, append_message, batch
+from tests.support.consensus.engines import EngineCluster, acknowledgement, append_message, batch
 
 PROMISES = ("next_node_idx", "request_vote", "response_vote")
 
 
 def test_three_nodes_elect_one_leader_and_apply_the_same_commands():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
 
@@ -31,7 +31,7 @@ def test_three_nodes_elect_one_leader_and_apply_the_same_commands():
 
 
 def test_single_node_cluster_serves_immediately():
-    cluster = Cluster(1)
+    cluster = EngineCluster(1)
     node = cluster.nodes["a"]
     cluster.run(0.1)
     assert cluster.acquire(node, 1)
@@ -40,7 +40,7 @@ def test_single_node_cluster_serves_immediately():
 
 
 def test_acknowledgements_votes_and_vote_requests_are_sent_only_after_a_sync():  # H4, H9
-    cluster = Cluster()
+    cluster = EngineCluster()
     promised = []
     for node in cluster.nodes.values():
 
@@ -59,7 +59,7 @@ def test_acknowledgements_votes_and_vote_requests_are_sent_only_after_a_sync(): 
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_leader_counts_its_own_copy_only_when_it_is_on_disk(count):  # H4, H7
-    cluster = Cluster(count)
+    cluster = EngineCluster(count)
     leader = cluster.elect()
     durable_when_applied = []
     leader.watch_applying(
@@ -70,7 +70,7 @@ def test_a_leader_counts_its_own_copy_only_when_it_is_on_disk(count):  # H4, H7
 
 
 def test_leader_sends_an_entry_to_followers_before_its_own_sync():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     durable_when_sent = []
     original = leader.post.send
@@ -86,7 +86,7 @@ def test_leader_sends_an_entry_to_followers_before_its_own_sync():
 
 
 def test_acknowledgements_from_non_members_are_ignored():  # H41, H49
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     for follower in cluster.followers():
         cluster.isolate(follower.name)
@@ -103,14 +103,14 @@ def test_acknowledgements_from_non_members_are_ignored():  # H41, H49
 
 
 def test_two_leaders_in_one_term_stop_the_node():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     with pytest.raises(FailStopError, match="two leaders"):
         leader.engine.received(cluster.followers()[0].name, append_message(leader))
 
 
 def test_a_state_that_differs_from_the_leaders_stops_the_node():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     cluster.acquire(leader, 1)
@@ -121,7 +121,7 @@ def test_a_state_that_differs_from_the_leaders_stops_the_node():
 
 
 def test_failing_sync_stops_the_node_before_it_acknowledges():  # H47
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     cluster.run(0.3)
@@ -140,7 +140,7 @@ def test_failing_sync_stops_the_node_before_it_acknowledges():  # H47
 
 
 async def test_exception_while_applying_stops_the_node_at_that_entry():  # H18, H30
-    cluster = Cluster(1)
+    cluster = EngineCluster(1)
     node = cluster.elect()
     seen, failures = [], []
 

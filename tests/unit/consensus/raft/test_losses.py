@@ -14,7 +14,7 @@ from gorilla.consensus.journal.losses import (
 )
 from gorilla.consensus.journal.segments import segment_name
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, Node, acknowledgement, newcomer
+from tests.support.consensus.engines import EngineCluster, Node, acknowledgement, newcomer
 from tests.support.consensus.journals import files_of, without_padding
 from tests.support.consensus.simdisk import SimDisk
 
@@ -56,7 +56,7 @@ def start(cluster, name):
 
 @pytest.mark.parametrize("whole_disk", [False, True])
 def test_member_that_lost_data_votes_again_only_after_recovering_it(whole_disk):
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     victim, other = cluster.followers()
     cluster.fill(leader, range(1, 5))
@@ -90,7 +90,7 @@ def test_member_that_lost_data_votes_again_only_after_recovering_it(whole_disk):
 
 @pytest.mark.parametrize("whole_disk", [False, True])
 def test_member_that_lost_data_does_not_elect_a_leader_missing_committed_entries(whole_disk):
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     victim, behind = cluster.followers()
     old = image(victim)
@@ -115,7 +115,7 @@ def test_member_that_lost_data_does_not_elect_a_leader_missing_committed_entries
 
 
 def test_data_loss_is_detected_locally_when_all_nodes_restart_together():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 12))
     victim = cluster.followers()[0]
@@ -134,7 +134,7 @@ def test_data_loss_is_detected_locally_when_all_nodes_restart_together():
 
 
 def test_ordinary_power_loss_is_not_reported_as_data_loss():
-    cluster = Cluster()
+    cluster = EngineCluster()
     rng = random.Random(7)
     for number in range(12):
         leader = cluster.elect()
@@ -160,7 +160,7 @@ def test_partly_written_sync_records_and_those_of_another_member_do_not_indicate
 
 
 def test_member_without_open_files_votes_only_once_it_has_recorded_its_recovery():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     victim = cluster.followers()[0]
     cluster.fill(leader, range(1, 12))
@@ -197,7 +197,7 @@ def test_data_loss_is_remembered_across_restarts_until_recovered():
 
 
 def test_a_delayed_acknowledgement_sent_before_a_follower_lost_data_is_ignored():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     victim, other = cluster.followers()
     cluster.fill(leader, [1])
@@ -214,7 +214,7 @@ def test_a_delayed_acknowledgement_sent_before_a_follower_lost_data_is_ignored()
 
 
 def test_acknowledgement_from_a_release_without_loss_detection_counts():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     victim = cluster.followers()[0]
     leader.journal.frames.record_synced_position(victim.name, (2 << 48) + 9)
@@ -265,7 +265,7 @@ def join(cluster, name):
 
 
 def test_candidate_that_learns_of_its_data_loss_from_a_vote_does_not_lead():
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.remove(cluster.elect().name)
 
     def remember_more(_frm, to, message):
@@ -283,7 +283,7 @@ def test_candidate_that_learns_of_its_data_loss_from_a_vote_does_not_lead():
 
 
 def test_learner_that_lost_data_recovers_it_and_becomes_a_voter():
-    cluster = Cluster(1)
+    cluster = EngineCluster(1)
     leader = cluster.elect()
     cluster.fill(leader, range(1, 4))
     new = join(cluster, "b")
@@ -315,7 +315,7 @@ def test_close_succeeds_even_if_the_last_sync_mark_cannot_be_written():
 
 
 def test_sole_member_that_lost_data_logs_advice_to_restore_a_snapshot(caplog):
-    cluster = Cluster(1)
+    cluster = EngineCluster(1)
     leader = cluster.elect()
     cluster.fill(leader, range(1, 5))
     leader.kill()

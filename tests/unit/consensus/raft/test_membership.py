@@ -11,7 +11,7 @@ from gorilla.consensus.raft.membership import (
 )
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, append_message, newcomer
+from tests.support.consensus.engines import EngineCluster, append_message, newcomer
 
 
 def memberships(cluster):
@@ -30,7 +30,7 @@ def change_command(kind, member):
 
 
 def test_membership_change_takes_effect_on_every_node_and_after_a_restart():  # H13, H14
-    cluster = Cluster(settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     leader.engine.membership.change("add", newcomer())
     cluster.run(0.5)
@@ -45,7 +45,7 @@ def test_membership_change_takes_effect_on_every_node_and_after_a_restart():  # 
 
 
 def test_uncommitted_membership_change_stays_in_effect_after_a_restart():  # H13
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.isolate(leader.name)
     leader.engine.membership.change("add", newcomer())
@@ -59,7 +59,7 @@ def test_uncommitted_membership_change_stays_in_effect_after_a_restart():  # H13
 
 
 def test_a_snapshot_stores_the_membership_as_of_its_index():  # H14
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 4))
     cluster.isolate(leader.name)
@@ -82,7 +82,7 @@ def test_a_snapshot_stores_the_membership_as_of_its_index():  # H14
 
 
 def test_installed_snapshot_updates_the_membership():  # H13, H14
-    cluster = Cluster(5, settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(5, settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     away = cluster.followers()[0]
     cluster.isolate(away.name)
@@ -100,7 +100,7 @@ def test_installed_snapshot_updates_the_membership():  # H13, H14
 
 
 def test_applying_an_old_addition_does_not_restore_a_removed_member():  # H13
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
 
@@ -126,7 +126,7 @@ def test_applying_an_old_addition_does_not_restore_a_removed_member():  # H13
 
 
 def test_second_membership_change_is_refused_while_one_is_in_flight():  # H12
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.isolate(leader.name)
     leader.engine.membership.change("add", newcomer("d"))
@@ -141,7 +141,7 @@ def test_second_membership_change_is_refused_while_one_is_in_flight():  # H12
 
 
 def test_membership_change_pending_at_a_deposed_leader_is_not_written_later():  # H12
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     leader.engine.membership.change("add", newcomer())
     leader.engine.received(
@@ -158,7 +158,7 @@ def test_membership_change_pending_at_a_deposed_leader_is_not_written_later():  
     [("add", "b", "already"), ("rem", "z", "not a member"), ("rem", None, "hand leadership over")],
 )
 def test_invalid_membership_change_is_refused(kind, who, why):
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     member = newcomer(who or leader.name)
     with pytest.raises(MembershipChangeRefusedError, match=why):
@@ -166,7 +166,7 @@ def test_invalid_membership_change_is_refused(kind, who, why):
 
 
 def test_overwritten_membership_change_is_reverted():
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     cluster.isolate(old.name)
     old.engine.membership.change("add", newcomer())
@@ -184,14 +184,14 @@ def test_overwritten_membership_change_is_reverted():
 
 
 def test_membership_change_through_the_library_api_stops_the_node():  # H12
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     with pytest.raises(FailStopError, match="bypassed"):
         leader.engine._core.addNodeToCluster(MemberNode(newcomer()))
 
 
 def test_node_missing_from_the_membership_does_not_start():  # H16
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.elect()
     node = cluster.followers()[0]
     node.kill()
@@ -201,7 +201,7 @@ def test_node_missing_from_the_membership_does_not_start():  # H16
 
 
 def test_a_node_starts_if_its_removal_is_uncommitted():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     node = cluster.followers()[0]
     me = next(member for member in node.members if member.id == node.name)

@@ -5,7 +5,7 @@ import pytest
 from gorilla.consensus.raft.membership import MembershipChangeRefusedError, RemovedError
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.ports import Member, Role
-from tests.support.consensus.engines import Cluster, Node, newcomer
+from tests.support.consensus.engines import EngineCluster, Node, newcomer
 
 
 def membership(node):
@@ -42,7 +42,7 @@ def remove(cluster, name):
 
 
 def test_learner_gets_the_log_but_counts_towards_no_quorum():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     learner = join(cluster, "d")
     cluster.fill(leader, range(1, 4))
@@ -67,7 +67,7 @@ def test_learner_gets_the_log_but_counts_towards_no_quorum():
 
 
 def test_a_learner_that_is_far_behind_gets_a_snapshot_and_becomes_a_member():
-    cluster = Cluster(settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     cluster.fill(leader, range(1, 30))
     assert leader.journal.first_index > 2
@@ -83,7 +83,7 @@ def test_a_learner_that_is_far_behind_gets_a_snapshot_and_becomes_a_member():
 
 
 def test_joining_node_does_not_campaign_and_its_vote_does_not_count():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     learner = join(cluster, "d")
     cluster.run(0.5)
@@ -107,7 +107,7 @@ def test_joining_node_does_not_campaign_and_its_vote_does_not_count():
 
 
 def test_restarted_learner_resumes_and_becomes_a_voter():
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.elect()
     new = join(cluster, "d")
     cluster.run(0.5)
@@ -122,7 +122,7 @@ def test_restarted_learner_resumes_and_becomes_a_voter():
 
 
 def test_a_cluster_grows_to_five_and_shrinks_to_one_and_grows_again():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     for name in "de":
         add(cluster, name)
@@ -147,7 +147,7 @@ def test_a_cluster_grows_to_five_and_shrinks_to_one_and_grows_again():
 
 
 def test_single_node_cluster_keeps_serving_while_a_second_voter_is_added():
-    cluster = Cluster(1)
+    cluster = EngineCluster(1)
     leader = cluster.elect()
     join(cluster, "b")
     cluster.run(1)
@@ -160,7 +160,7 @@ def test_single_node_cluster_keeps_serving_while_a_second_voter_is_added():
 
 
 def test_removed_id_is_still_refused_after_compaction_and_restart():
-    cluster = Cluster(5, settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(5, settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     gone = cluster.followers()[0].name
     remove(cluster, gone)
@@ -179,7 +179,7 @@ def test_removed_id_is_still_refused_after_compaction_and_restart():
 
 
 def test_a_moved_member_keeps_its_vote_and_all_nodes_get_its_new_address():
-    cluster = Cluster(settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     who = cluster.followers()[0]
     moved = Member(id=who.name, name=who.name, peer="x:1", http="x:2")
@@ -197,7 +197,7 @@ def test_a_moved_member_keeps_its_vote_and_all_nodes_get_its_new_address():
 
 
 def test_partitioned_member_follows_a_leader_that_was_added_in_its_absence():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     away = cluster.followers()[0]
     join(cluster, "d")
@@ -220,7 +220,7 @@ def test_partitioned_member_follows_a_leader_that_was_added_in_its_absence():
 
 
 def test_a_leader_hands_over_to_the_member_that_was_named_and_can_then_be_removed():
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     target = cluster.followers()[-1]
     with pytest.raises(MembershipChangeRefusedError, match="hand leadership over first"):
@@ -235,7 +235,7 @@ def test_a_leader_hands_over_to_the_member_that_was_named_and_can_then_be_remove
 
 
 def test_former_leader_drops_its_learners():
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     join(cluster, "d")
     cluster.run(0.3)
@@ -254,7 +254,7 @@ def test_former_leader_drops_its_learners():
 
 
 def test_learner_is_not_added_while_a_membership_change_is_uncommitted():
-    cluster = Cluster(4)
+    cluster = EngineCluster(4)
     leader = cluster.elect()
     leaving = cluster.followers()[0].name
     cluster.isolate(leader.name)

@@ -10,7 +10,12 @@ from gorilla.consensus.restored_state import _MAGIC, create_snapshot_from_genesi
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.ports import Role
 from gorilla.service.snapshots.packing import pack_chunks
-from tests.support.consensus.engines import Cluster, append_message, lagging_follower, newcomer
+from tests.support.consensus.engines import (
+    EngineCluster,
+    append_message,
+    lagging_follower,
+    newcomer,
+)
 from tests.support.consensus.simdisk import SimDisk
 from tests.unit.consensus.raft.test_membership_growth import add, join, membership, remove
 
@@ -28,7 +33,7 @@ def leads(cluster):
 
 
 def test_single_node_cluster_grows_even_if_the_learner_missed_its_promotion():
-    cluster = Cluster()
+    cluster = EngineCluster()
     alone = cluster.elect()
     for name in "abc".replace(alone.name, ""):
         remove(cluster, name)
@@ -48,7 +53,7 @@ def test_single_node_cluster_grows_even_if_the_learner_missed_its_promotion():
 
 
 def test_learner_that_missed_its_promotion_still_votes_for_a_new_leader():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     remove(cluster, cluster.followers()[0].name)
     other = cluster.followers()[0]
@@ -70,7 +75,7 @@ def test_learner_that_missed_its_promotion_still_votes_for_a_new_leader():
 
 
 def test_isolated_learner_does_not_busy_loop():
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.elect()
     new = join(cluster, "d")
     cluster.run(1)
@@ -105,7 +110,7 @@ def test_a_member_whose_removal_was_overwritten_gets_the_log_again():
 
 
 def test_unknown_kind_of_membership_change_stops_the_node_before_it_is_logged():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     node = cluster.followers()[0]
     last, term = leader.journal.last_index, leader.engine.view().term
@@ -135,7 +140,7 @@ def restored_from(node, name, members):
 
 
 def test_a_node_that_is_added_to_a_restored_cluster_gets_the_restored_state():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 5))
     for node in cluster.nodes.values():

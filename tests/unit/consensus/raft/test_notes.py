@@ -3,7 +3,7 @@
 import pytest
 
 from gorilla.consensus.raft.leader import COMMIT_NOTIFICATION_DELAY_S_MAX
-from tests.support.consensus.engines import Cluster, fill
+from tests.support.consensus.engines import EngineCluster, fill
 
 
 def count_iterations(cluster, leader, seconds):
@@ -36,7 +36,7 @@ def commit_without_notifying(cluster, leader, follower):
 
 @pytest.mark.parametrize("how", ["parked", "removed"])
 def test_delayed_commit_notification_for_an_inactive_follower_causes_no_busy_loop(how):
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.settle()
     follower = cluster.followers()[0]
@@ -55,7 +55,7 @@ def test_delayed_commit_notification_for_an_inactive_follower_causes_no_busy_loo
 
 
 def test_read_is_not_delayed_while_many_leases_expire_in_chunks():
-    cluster = Cluster(1)
+    cluster = EngineCluster(1)
     leader = cluster.elect()
     leader.replica.raise_cluster_version(2)
     cluster.settle()

@@ -3,7 +3,7 @@
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.domain.outcomes import Granted
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, batch
+from tests.support.consensus.engines import EngineCluster, batch
 
 
 def holders(cluster):
@@ -11,7 +11,7 @@ def holders(cluster):
 
 
 def test_batch_forwarded_to_a_follower_is_refused():
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.elect()
     one, two = cluster.followers()
     one.post.sent.clear()
@@ -21,7 +21,7 @@ def test_batch_forwarded_to_a_follower_is_refused():
 
 
 def test_refusal_identifies_the_forwarded_batch():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     leader.engine.begin_step_down()
@@ -34,7 +34,7 @@ def test_refusal_identifies_the_forwarded_batch():
 
 
 def test_command_forwarding_of_the_library_is_disabled():  # H17, H28
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     last = leader.journal.last_index
@@ -54,7 +54,7 @@ def test_command_forwarding_of_the_library_is_disabled():  # H17, H28
 
 
 def test_queued_batches_are_refused_and_never_written_when_leadership_is_lost():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     assert cluster.acquire(leader, 1)
     later = leader.engine.view().term + 1
@@ -67,7 +67,7 @@ def test_queued_batches_are_refused_and_never_written_when_leadership_is_lost():
 
 
 def test_batch_written_just_before_leadership_is_lost_is_not_refused():
-    cluster = Cluster(settings=EngineSettings(fallback_s=0.8))
+    cluster = EngineCluster(settings=EngineSettings(fallback_s=0.8))
     old = cluster.elect()
     cluster.isolate(old.name)
     cluster.run(0.6)
@@ -91,7 +91,7 @@ def test_batch_written_just_before_leadership_is_lost_is_not_refused():
 
 
 def test_leader_without_recent_quorum_contact_accepts_no_commands():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.isolate(leader.name)
     cluster.run(0.8)

@@ -11,7 +11,7 @@ from gorilla.consensus.journal import JournalFailedError
 from gorilla.consensus.journal.segments import segment_numbers
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.remedies import describe_disk_error
-from tests.support.consensus.engines import Cluster, lagging_follower
+from tests.support.consensus.engines import EngineCluster, lagging_follower
 from tests.support.consensus.journals import held, open_journal, synced
 from tests.support.machine.open_files import out_of_files
 
@@ -23,7 +23,7 @@ def unfinished_files(disk):
 
 
 def single_node():
-    cluster = Cluster(1, settings=EngineSettings(compact_entries=4))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_entries=4))
     return cluster, cluster.elect()
 
 

@@ -3,11 +3,11 @@
 import pytest
 
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, read_on
+from tests.support.consensus.engines import EngineCluster, read_on
 
 
 def test_reads_see_every_acknowledged_write_on_every_node():  # H24
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.acquire(leader, 1, lock="seen")
     while 1 not in leader.outcomes:
@@ -21,7 +21,7 @@ def test_reads_see_every_acknowledged_write_on_every_node():  # H24
 
 
 def test_restarted_node_serves_no_stale_read():  # H24
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 4))
     follower = cluster.followers()[0]
@@ -41,7 +41,7 @@ def test_restarted_node_serves_no_stale_read():  # H24
 
 
 def test_an_isolated_leader_confirms_no_read():  # H24
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.isolate(leader.name)
     seen = read_on(leader, "any")
@@ -50,7 +50,7 @@ def test_an_isolated_leader_confirms_no_read():  # H24
 
 
 def test_a_deposed_leader_unaware_of_its_successor_confirms_no_read():  # H24
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     cluster.isolate(old.name)
     paused = cluster.nodes.pop(old.name)
@@ -69,7 +69,7 @@ def test_a_deposed_leader_unaware_of_its_successor_confirms_no_read():  # H24
 
 
 def test_a_new_leader_confirms_no_read_before_it_has_committed_in_its_term():  # H24
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, [1])
     cluster.remove(leader.name)
@@ -87,7 +87,7 @@ def test_a_new_leader_confirms_no_read_before_it_has_committed_in_its_term():  #
 
 
 def test_read_response_meant_for_an_earlier_process_is_ignored():  # H17, H24
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
     read_on(follower, "any")
@@ -107,7 +107,7 @@ def test_read_response_meant_for_an_earlier_process_is_ignored():  # H17, H24
 
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_only_acknowledgements_of_appends_sent_after_a_read_confirm_it(when):  # H24
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     held = []
 
@@ -133,7 +133,7 @@ def test_only_acknowledgements_of_appends_sent_after_a_read_confirm_it(when):  #
 
 
 def test_a_read_waits_for_an_expiry_that_is_due():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.acquire(leader, 1, lock="short", ttl_ms=300)
     cluster.run(0.2)

@@ -13,7 +13,7 @@ from gorilla.consensus.snapshots.format import CHUNK_BYTES_MAX
 from gorilla.consensus.snapshots.store import SnapshotWriter
 from gorilla.domain.state.leases import FrozenRecords
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, fill
+from tests.support.consensus.engines import EngineCluster, fill
 
 pytestmark = pytest.mark.in_turn("seed")
 
@@ -23,7 +23,7 @@ SMALL = EngineSettings(iteration_commands=CHUNK_COMMANDS, compact_entries=10**9)
 
 
 def test_long_log_is_applied_one_chunk_per_iteration():
-    cluster = Cluster(1, settings=SMALL)
+    cluster = EngineCluster(1, settings=SMALL)
     node = cluster.nodes["a"]
     fill(cluster, node, 400 * PER_ENTRY, PER_ENTRY)
     before = node.replica.table.digest()
@@ -43,7 +43,7 @@ def test_long_log_is_applied_one_chunk_per_iteration():
 
 
 def test_entry_larger_than_the_per_iteration_limit_is_applied_whole():
-    cluster = Cluster(1, settings=EngineSettings(iteration_commands=1))
+    cluster = EngineCluster(1, settings=EngineSettings(iteration_commands=1))
     node = cluster.nodes["a"]
     fill(cluster, node, 3 * PER_ENTRY, PER_ENTRY)
 
@@ -55,7 +55,7 @@ def test_entry_larger_than_the_per_iteration_limit_is_applied_whole():
 
 
 def test_a_follower_accepts_new_entries_while_replaying_its_log():
-    cluster = Cluster(settings=SMALL)
+    cluster = EngineCluster(settings=SMALL)
     leader = cluster.elect()
     fill(cluster, leader, 60 * PER_ENTRY, PER_ENTRY)
     cluster.run(1.5)
@@ -79,7 +79,7 @@ def test_a_follower_accepts_new_entries_while_replaying_its_log():
 
 def replaying_follower(entries, **options):
     """Return a cluster whose restarted follower replays its log, one entry per iteration."""
-    cluster = Cluster(
+    cluster = EngineCluster(
         settings=EngineSettings(iteration_commands=1, compact_entries=10**9), **options
     )
     leader = cluster.elect()
@@ -128,7 +128,7 @@ def test_caught_up_node_wins_the_election_over_a_replaying_node(seed):
 @pytest.mark.parametrize("entries", [40, 100])
 def test_command_count_triggers_compaction_even_with_few_entries(entries):
     settings = EngineSettings(compact_entries=10**9, compact_commands=1_000)
-    cluster = Cluster(1, settings=settings)
+    cluster = EngineCluster(1, settings=settings)
     node = cluster.nodes["a"]
 
     fill(cluster, node, entries * PER_ENTRY, PER_ENTRY)
@@ -138,7 +138,7 @@ def test_command_count_triggers_compaction_even_with_few_entries(entries):
 
 
 def test_no_snapshot_is_taken_while_the_log_is_being_replayed():
-    cluster = Cluster(1, settings=SMALL)
+    cluster = EngineCluster(1, settings=SMALL)
     node = cluster.nodes["a"]
     fill(cluster, node, 100 * PER_ENTRY, PER_ENTRY)
 
@@ -159,7 +159,7 @@ def test_frozen_snapshot_state_is_freed_off_the_event_loop():
         return {id(one): one for one in gc.get_objects() if isinstance(one, FrozenRecords)}
 
     before = frozen()
-    cluster = Cluster(1, settings=EngineSettings(compact_commands=1_000))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_commands=1_000))
     node = cluster.nodes["a"]
     node.holds_offloads = True
     fill(cluster, node, 30 * PER_ENTRY, PER_ENTRY)
@@ -184,7 +184,7 @@ def test_large_snapshot_is_synced_in_chunks(monkeypatch: pytest.MonkeyPatch):
 
     for name in ("sync", "commit_file"):
         monkeypatch.setattr(SnapshotWriter, name, noting(getattr(SnapshotWriter, name)))
-    cluster = Cluster(1, settings=EngineSettings(compact_commands=5_000))
+    cluster = EngineCluster(1, settings=EngineSettings(compact_commands=5_000))
     node = cluster.nodes["a"]
     fill(cluster, node, 5_000, 1_000)
     node.run_until_idle()

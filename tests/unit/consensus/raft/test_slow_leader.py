@@ -1,11 +1,11 @@
 """A slow leader can give up its leadership, whatever else it has to write."""
 
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster
+from tests.support.consensus.engines import EngineCluster
 
 
 def test_a_transfer_finishes_although_locks_expire_faster_than_entries_commit():
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     for number in range(1, 41):
         assert cluster.acquire(leader, number, lock=f"l{number}", ttl_ms=1_000 + 100 * number)

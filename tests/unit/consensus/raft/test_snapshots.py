@@ -9,7 +9,7 @@ from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotMet
 from gorilla.consensus.snapshots.shipping import SnapshotInstaller
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, lagging_follower, snapshot_piece
+from tests.support.consensus.engines import EngineCluster, lagging_follower, snapshot_piece
 from tests.support.consensus.simdisk import SimDisk
 
 
@@ -51,7 +51,7 @@ def test_librarys_own_snapshot_messages_are_never_sent():  # H1, H36
 
 @pytest.mark.parametrize("index", [3, 10_000])
 def test_snapshot_message_does_not_commit_a_deposed_leaders_uncommitted_entries(index):  # H1
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     cluster.fill(old, range(1, 5))
     cluster.isolate(old.name)
@@ -111,7 +111,7 @@ def test_leader_with_a_damaged_snapshot_stops_and_reports_the_offset():
 
 
 def test_an_old_snapshot_does_not_roll_back_the_state():  # H11
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 10))
     follower = cluster.followers()[0]
@@ -127,7 +127,7 @@ def test_an_old_snapshot_does_not_roll_back_the_state():  # H11
 
 
 def test_snapshot_already_covered_by_the_log_leaves_the_log_unchanged():  # H11
-    cluster = Cluster(settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     follower = cluster.followers()[0]
 
@@ -236,7 +236,7 @@ def test_leader_keeps_its_quorum_while_a_follower_verifies_a_snapshot():
 
 
 def test_a_local_snapshot_of_another_cluster_is_refused():  # H16
-    cluster = Cluster(settings=EngineSettings(compact_entries=7))
+    cluster = EngineCluster(settings=EngineSettings(compact_entries=7))
     leader = cluster.elect()
     cluster.fill(leader, range(1, 20))
     leader.kill()
@@ -319,7 +319,7 @@ def test_follower_verifying_a_snapshot_still_responds_to_chunks_from_another_sen
 
 def test_retained_entries_do_not_trigger_the_next_snapshot():
     settings = EngineSettings(compact_entries=10**9, compact_bytes=20_000)
-    cluster = Cluster(1, settings=settings)
+    cluster = EngineCluster(1, settings=settings)
     node = cluster.nodes["a"]
     node.kill()
     node.retain_entries, node.retain_bytes = 10_000, 30_000

@@ -8,7 +8,7 @@ from gorilla.consensus.raft.clock import ITERATION_INTERVAL_S_MAX, PAUSE_THRESHO
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.domain.outcomes import Granted
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import SETTINGS, Cluster
+from tests.support.consensus.engines import SETTINGS, EngineCluster
 
 pytestmark = pytest.mark.in_turn("seed")
 
@@ -57,7 +57,7 @@ def grants(cluster, node, number=1):
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("period_s", [0.2, 0.5, 0.9, 1.4, 2.5])
 def test_a_flapping_node_does_not_depose_the_leader(count, period_s):
-    cluster = Cluster(count)
+    cluster = EngineCluster(count)
     leader = cluster.elect()
     term, flapping = term_of(cluster), cluster.followers()[0]
 
@@ -77,7 +77,7 @@ def test_a_flapping_node_does_not_depose_the_leader(count, period_s):
 
 @pytest.mark.parametrize("count", [3, 5])
 def test_a_repeatedly_restarting_node_does_not_depose_the_leader(count):
-    cluster = Cluster(count)
+    cluster = EngineCluster(count)
     leader = cluster.elect()
     term, name = term_of(cluster), cluster.followers()[0].name
 
@@ -101,7 +101,7 @@ HALF = {
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("kind", HALF)
 def test_a_half_connected_node_does_not_depose_the_leader(kind, count):
-    cluster = Cluster(count)
+    cluster = EngineCluster(count)
     leader = cluster.elect()
     term, node = term_of(cluster), cluster.followers()[0].name
 
@@ -130,7 +130,7 @@ def ring(_middle, _leader):
 @pytest.mark.parametrize("shape", [bridge, ring])
 @pytest.mark.parametrize("middle", "abcde")
 def test_leader_with_a_majority_stays_in_bridge_and_ring_topologies(shape, middle):
-    cluster = Cluster(5)
+    cluster = EngineCluster(5)
     leader = cluster.elect()
     term = term_of(cluster)
 
@@ -147,7 +147,7 @@ def test_leader_with_a_majority_stays_in_bridge_and_ring_topologies(shape, middl
 
 @pytest.mark.parametrize("seed", range(10))
 def test_the_one_node_that_reaches_a_majority_becomes_the_leader(seed):
-    cluster = Cluster(5, seed=seed)
+    cluster = EngineCluster(5, seed=seed)
     old = cluster.elect()
     hub = cluster.followers()[seed % 4]
 
@@ -166,7 +166,7 @@ def test_the_one_node_that_reaches_a_majority_becomes_the_leader(seed):
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_leader_that_is_cut_off_one_way_or_both_is_replaced_soon(kind, count, seed):
-    cluster = Cluster(count, seed=seed)
+    cluster = EngineCluster(count, seed=seed)
     old = cluster.elect()
     others = {name for name in cluster.nodes if name != old.name}
     deaf, mute = {(o, old.name) for o in others}, {(old.name, o) for o in others}
@@ -183,7 +183,7 @@ def test_a_leader_that_is_cut_off_one_way_or_both_is_replaced_soon(kind, count, 
 @pytest.mark.parametrize("reached", [0, 1])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_leader_without_a_majority_steps_down_within_two_election_timeouts(reached, seed):  # H43
-    cluster = Cluster(5, seed=seed)
+    cluster = EngineCluster(5, seed=seed)
     leader = cluster.elect()
     lost = cluster.followers()[reached:]
 
@@ -235,7 +235,7 @@ ORDERS = pytest.mark.parametrize("messages_first", [False, True], ids=["clock", 
 @pytest.mark.parametrize("seconds", [1.0, 5.0])
 @pytest.mark.parametrize("seed", range(5))
 def test_paused_follower_does_not_depose_the_leader(messages_first, seconds, seed):
-    cluster = Cluster(seed=seed)
+    cluster = EngineCluster(seed=seed)
     leader = cluster.elect()
     term = term_of(cluster)
 
@@ -249,7 +249,7 @@ def test_paused_follower_does_not_depose_the_leader(messages_first, seconds, see
 @ORDERS
 @pytest.mark.parametrize("seed", range(5))
 def test_leader_paused_for_less_than_an_election_timeout_stays_leader(messages_first, seed):
-    cluster = Cluster(seed=seed)
+    cluster = EngineCluster(seed=seed)
     leader = cluster.elect()
     term = term_of(cluster)
 
@@ -263,7 +263,7 @@ def test_leader_paused_for_less_than_an_election_timeout_stays_leader(messages_f
 @ORDERS
 @pytest.mark.parametrize("seed", range(5))
 def test_leader_paused_for_a_second_causes_at_most_one_election(messages_first, seed):
-    cluster = Cluster(seed=seed)
+    cluster = EngineCluster(seed=seed)
     leader = cluster.elect()
     term = term_of(cluster)
     assert grants(cluster, leader)
@@ -282,7 +282,7 @@ def test_leader_paused_for_a_second_causes_at_most_one_election(messages_first, 
 @pytest.mark.parametrize("seconds", [1.0, 30.0])
 @pytest.mark.parametrize("seed", range(5))
 def test_pausing_all_nodes_together_causes_no_election(messages_first, seconds, seed):
-    cluster = Cluster(seed=seed)
+    cluster = EngineCluster(seed=seed)
     leader = cluster.elect()
     term = term_of(cluster)
 
@@ -300,7 +300,7 @@ def test_engine_wakes_often_enough_to_detect_process_pauses_with_any_heartbeat_i
     settings = EngineSettings(
         heartbeat_s=heartbeat_s, election_s_min=7, election_s_max=12, fallback_s=10
     )
-    cluster = Cluster(settings=settings)
+    cluster = EngineCluster(settings=settings)
     cluster.run(30)
     assert serving(cluster)
     for node in cluster.nodes.values():
@@ -311,7 +311,7 @@ def test_engine_wakes_often_enough_to_detect_process_pauses_with_any_heartbeat_i
 def test_paused_leader_accepts_no_command_until_it_hears_from_a_majority_again(
     messages_first,
 ):
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.settle()
 
@@ -326,7 +326,7 @@ def test_paused_leader_accepts_no_command_until_it_hears_from_a_majority_again(
 
 @pytest.mark.parametrize("seconds", [2.0, 5.0, 60.0])
 def test_leader_replaced_while_paused_serves_no_stale_response(seconds):
-    cluster = Cluster()
+    cluster = EngineCluster()
     old = cluster.elect()
     cluster.isolate(old.name)
     pause(cluster, [old.name], seconds, messages_first=False)
@@ -344,7 +344,7 @@ def test_leader_replaced_while_paused_serves_no_stale_response(seconds):
 
 
 def test_isolated_leader_steps_down_despite_repeated_pauses():  # H43
-    cluster = Cluster()
+    cluster = EngineCluster()
     leader = cluster.elect()
     cluster.isolate(leader.name)
     for _ in range(4):
@@ -355,7 +355,7 @@ def test_isolated_leader_steps_down_despite_repeated_pauses():  # H43
 
 @pytest.mark.parametrize("step_s", [0.35, 0.6])
 def test_consistently_slow_nodes_still_elect_a_leader_and_serve(step_s):
-    cluster = Cluster()
+    cluster = EngineCluster()
     cluster.run(60, step=step_s)
     [leader] = serving(cluster)
     term = term_of(cluster)

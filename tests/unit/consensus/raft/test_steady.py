@@ -8,12 +8,12 @@ from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.leader import COMMIT_NOTIFICATION_DELAY_S_MAX, LeaderRole
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, acknowledgement
+from tests.support.consensus.engines import EngineCluster, acknowledgement
 
 
 def steady(count=3):
     """Return a cluster that has just done its housekeeping, its leader, and a follower."""
-    cluster = Cluster(count)
+    cluster = EngineCluster(count)
     leader = cluster.elect()
     cluster.clock.now += 0.11
     cluster.settle()

@@ -6,13 +6,13 @@ import pytest
 
 from gorilla.domain.versions import LATENCY_OPTIMISATIONS_LEVEL
 from gorilla.service.ports import Role
-from tests.support.consensus.engines import Cluster, batch, newcomer, read_on
+from tests.support.consensus.engines import EngineCluster, batch, newcomer, read_on
 from tests.support.sim.planted.consensus import read_misses_a_vouched_entry, vouched_before_the_sync
 
 
 def formed(count=3, version=LATENCY_OPTIMISATIONS_LEVEL):
     """Return a steady cluster, its leader and its followers."""
-    cluster = Cluster(count)
+    cluster = EngineCluster(count)
     leader = cluster.elect()
     leader.replica.raise_cluster_version(version)
     cluster.run(0.3)

@@ -37,7 +37,7 @@ def change(job, kind, run=UNSET, **finding):
     return JobChangeBody(kind=kind, job=body, run=run, finding=found)
 
 
-class Site:
+class ScriptedNotifier:
     """A notifier whose node responds as it is told, and a pager that gets the incidents."""
 
     def __init__(self, *, is_old_node=False):
@@ -81,7 +81,7 @@ class Site:
 
 @pytest.mark.parametrize("is_old_node", [False, True])
 def test_a_warning_swallows_no_alarm_and_keeps_none_open(is_old_node):
-    site = Site(is_old_node=is_old_node)
+    site = ScriptedNotifier(is_old_node=is_old_node)
     site.look(change("db/a", "lostStandby"), warnings=1)
     site.look(change("db/b", "failed"), change("db/c", "missed"), problems=2, warnings=1)
     assert site.severities == ["warning", "error"]
@@ -97,7 +97,7 @@ def test_a_warning_swallows_no_alarm_and_keeps_none_open(is_old_node):
 
 
 def test_after_a_checkpoint_of_0_5_0_an_end_is_not_called_a_recovery():
-    site = Site()
+    site = ScriptedNotifier()
     site.checkpoint = {"since": START_MS, "remindedAt": START_MS}
 
     [message] = site.look()
@@ -107,7 +107,7 @@ def test_after_a_checkpoint_of_0_5_0_an_end_is_not_called_a_recovery():
 
 
 def test_a_reminder_reopens_an_incident_that_the_recovery_closes():
-    site = Site()
+    site = ScriptedNotifier()
     site.look(change("db/a", "failed"), problems=1)
     site.open.clear()
     reminder = site.look(change("db/b", "lostStandby"), problems=1, remind_s=60)[-1]
@@ -119,7 +119,7 @@ def test_a_reminder_reopens_an_incident_that_the_recovery_closes():
 
 
 def test_the_checkpoint_and_the_open_incidents_are_bounded():
-    site = Site()
+    site = ScriptedNotifier()
     for number in range(30):
         outage = RecentOutage("🦍" * 255, 60, 0)
         site.look(change(f"db/{number}", "failed"), problems=number + 1, outage=outage)
@@ -131,7 +131,12 @@ def test_the_checkpoint_and_the_open_incidents_are_bounded():
 @pytest.mark.parametrize("is_old_node", [False, True])
 @pytest.mark.parametrize("seed", range(5))
 def test_each_problem_pages_and_some_alarm_is_open_exactly_while_one_lasts(seed, is_old_node):
-    site, draw, broken, warnings = Site(is_old_node=is_old_node), random.Random(seed), set(), 0
+    site, draw, broken, warnings = (
+        ScriptedNotifier(is_old_node=is_old_node),
+        random.Random(seed),
+        set(),
+        0,
+    )
     for step in range(300):
         is_storm = step % 60 < 25
         names = [f"db/{number}" for number in range(15)] if is_storm else sorted(broken)
@@ -154,7 +159,7 @@ def test_each_problem_pages_and_some_alarm_is_open_exactly_while_one_lasts(seed,
 
 
 def test_a_warning_about_an_unstable_job_does_not_end_its_alarm():
-    site, warning = Site(), change("db/a", "lostStandby")
+    site, warning = ScriptedNotifier(), change("db/a", "lostStandby")
     unstable = change("db/a", "failed", cause="unstable")
     site.look(unstable, problems=1)
 
@@ -165,7 +170,7 @@ def test_a_warning_about_an_unstable_job_does_not_end_its_alarm():
 
 @pytest.mark.parametrize(("saved_ms", "since_ms"), [(1, 5), (3, 5), (7, 7)])
 def test_a_look_continues_from_the_later_of_the_checkpoint_and_unsaved_progress(saved_ms, since_ms):
-    site = Site()
+    site = ScriptedNotifier()
     site.checkpoint = {"since": saved_ms}
 
     site.look(unsaved=UnsavedProgress({"since": 1}, Progress(since=5)))
@@ -174,7 +179,7 @@ def test_a_look_continues_from_the_later_of_the_checkpoint_and_unsaved_progress(
 
 
 def test_the_changes_about_one_machine_make_one_entry_and_the_title():
-    site = Site()
+    site = ScriptedNotifier()
     gone = [change(f"db/{name}", "lostStandby", machines=("web-2",)) for name in "abc"]
     back = [change(f"db/{name}", "recovered", machines=("web-2",)) for name in "abc"]
     last = change("db/e", "lostStandby", machines=("web-2",), why="No standby is left.")
@@ -198,7 +203,7 @@ def test_the_changes_about_one_machine_make_one_entry_and_the_title():
 def test_a_change_from_a_node_of_0_5_0_has_the_machine_of_its_owner_and_no_cause():
     run = JobRunBody(outcome="failed", label="x", owner="root@web-1:7", exit_code=3, at="", at_ms=1)
 
-    [message] = Site(is_old_node=True).look(change("db/a", "failed", run), problems=1)
+    [message] = ScriptedNotifier(is_old_node=True).look(change("db/a", "failed", run), problems=1)
 
     [facts] = json.loads(render_json(message))["changes"]
     assert (facts["machine"], facts["cause"], facts["remedy"]) == ("web-1", None, None)
@@ -212,7 +217,7 @@ def test_a_change_from_a_node_of_0_5_0_has_the_machine_of_its_owner_and_no_cause
 def test_a_command_is_shown_exactly_or_not_at_all(name, in_text, in_chat):
     command = f"gorilla job show {name}"
 
-    [message] = Site().look(change("db/a", "failed", command=command), problems=1)
+    [message] = ScriptedNotifier().look(change("db/a", "failed", command=command), problems=1)
 
     fields = json.loads(render_json(message))
     assert ("gorilla job show" in render_text(message)) == in_text
