@@ -47,7 +47,11 @@ _ANY_CRON: Final = "any"
     ],
 )
 @FILE_ARGUMENT
-@option("--prefix TEXT", f"The beginning of each job's name. {PREFIX_HELP}", SEARCH_PREFIX_TYPE)
+@option(
+    "--prefix TEXT",
+    f"The beginning of each job's name; end it with a slash. {PREFIX_HELP}",
+    SEARCH_PREFIX_TYPE,
+)
 @LOCAL_OPTION
 @option(
     "--gorilla PATH",

@@ -77,8 +77,8 @@ class _Request(NamedTuple):
 @FILE_ARGUMENT
 @option(
     "--prefix TEXT",
-    "The beginning of each new job's name. [default: the prefix of the jobs that are already "
-    f"converted, or else {PREFIX_DEFAULT}]",
+    "The beginning of each new job's name; end it with a slash. [default: the prefix of the jobs "
+    f"that are already converted, or else {PREFIX_DEFAULT}]",
     SEARCH_PREFIX_TYPE,
 )
 @LOCAL_OPTION
