@@ -3,7 +3,6 @@
 import asyncio
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from gorilla.api.calls import ApiCall
@@ -14,15 +13,14 @@ from gorilla.api.fingerprints import (
     is_cacheable_rest,
 )
 from gorilla.api.job_provenance import read_provenance
-from gorilla.domain.commands import DueTime, Provenance, StartTerms
 from gorilla.domain.state.results import RunHistory
 from gorilla.service.jobs.calendar import ScheduleError
 from gorilla.service.jobs.starts import ScheduledJobStart, describe_sharing
+from gorilla.service.locks.acquire_requests import AcquireRequest
 from gorilla.service.locks.names import stored_name
 from gorilla.service.locks.service import LockService
 from gorilla.service.pacing import FairLock
 from gorilla.service.replication.heavy_requests import HeavyRequestThrottle
-from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.wire.fields import FieldRuleError, JsonBodyParser, parse_wait_ms
 from gorilla.wire.lock_requests import (
     EXCLUSIVE,
@@ -44,30 +42,12 @@ from gorilla.wire.schedules import (
 _NAME_BYTES_PER_COST_UNIT: Final = 256
 
 
-class ParsedAcquire(msgspec.Struct):
-    """A parsed acquire request: for one lock, a group of locks, or any one lock of a list."""
+class ParsedAcquire(AcquireRequest, kw_only=True):
+    """An acquire request, with the parts that only the API uses."""
 
-    locks: tuple[str, ...]
-    is_group: bool
-    is_any: bool
-    holder: str
-    session: str
-    ttl_ms: int
-    metadata: bytes
-    slots: int
-    wait_ms: int
-    keep_ms: int
-    reason: str
-    key: IdempotencyKey | None
     reuse: bool | None
-    outer: tuple[tuple[str, int, int], ...] = ()
-    once_for: str = ""
-    period_s: int = 0
     start: ScheduledJobStart | None = None
-    due: DueTime | None = None
-    start_terms: StartTerms | None = None
     schedule_warning: str = ""
-    provenance: Provenance | None = None
 
 
 class AcquireRequestParser:

@@ -529,27 +529,7 @@ class LockRoutes(RouteGroup):
         hung_up = request.disconnect_future() if parsed.wait_ms else None
         if hung_up is not None and caller is not UNRESTRICTED_CALLER:
             hung_up = caller.resolve_on_invalidation(hung_up)
-        acquiring = self._locks.acquire(
-            lock=parsed.locks if parsed.is_group or parsed.is_any else parsed.locks[0],
-            holder=parsed.holder,
-            ttl_ms=parsed.ttl_ms,
-            metadata=parsed.metadata,
-            slots=parsed.slots,
-            wait_ms=parsed.wait_ms,
-            keep_ms=parsed.keep_ms,
-            session=parsed.session,
-            reason=parsed.reason,
-            is_any=parsed.is_any,
-            once_for=parsed.once_for,
-            period_s=parsed.period_s,
-            due=parsed.due,
-            start_terms=parsed.start_terms,
-            provenance=parsed.provenance,
-            outer=parsed.outer,
-            key=parsed.key,
-            hung_up=hung_up,
-            is_gone=request.is_disconnected,
-        )
+        acquiring = self._locks.acquire(parsed, hung_up, request.is_disconnected)
         if caller is UNRESTRICTED_CALLER:
             outcome: object = await acquiring
         else:

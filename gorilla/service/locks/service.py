@@ -20,9 +20,7 @@ from gorilla.domain.commands import (
     AcquireV4,
     AcquireV5,
     AcquireV6,
-    DueTime,
     ExplainedFailure,
-    Provenance,
     Release,
     ReleaseAfterFailure,
     ReleaseAll,
@@ -34,7 +32,6 @@ from gorilla.domain.commands import (
     RenewAndLeaveGroup,
     SaveCheckpoint,
     SaveCheckpointWithFailure,
-    StartTerms,
     WorkOutcome,
     is_for_group,
     requested_locks,
@@ -67,6 +64,7 @@ from gorilla.service.errors import (
     UpgradeUnfinishedError,
 )
 from gorilla.service.jobs.clock import LeaderClock
+from gorilla.service.locks.acquire_requests import AcquireRequest, build_acquire_command
 from gorilla.service.locks.names import (
     PROBE_LEASE_PREFIX,
     make_probe_lease_release,
@@ -89,9 +87,6 @@ from gorilla.service.replication.submission import (
 )
 from gorilla.wire.idempotency import extract_key_instance
 from gorilla.wire.names import unicode_spellings
-
-_AcquireTerms = tuple[str, int, str, bytes, int, int, str, str]
-"""The fields that all acquire commands share, from ``holder`` to ``reason``."""
 
 
 class FencingCheck(msgspec.Struct, frozen=True):
@@ -192,55 +187,17 @@ class LockService(LockReader):
 
     async def acquire(
         self,
-        *,
-        lock: str | tuple[str, ...],
-        holder: str,
-        ttl_ms: int,
-        metadata: bytes = b"[]",
-        slots: int = 1,
-        wait_ms: int = 0,
-        keep_ms: int = 0,
-        session: str = "",
-        reason: str = "",
-        is_any: bool = False,
-        once_for: str = "",
-        period_s: int = 0,
-        due: DueTime | None = None,
-        start_terms: StartTerms | None = None,
-        provenance: Provenance | None = None,
-        outer: tuple[tuple[str, int, int], ...] = (),
-        key: IdempotencyKey | None = None,
+        request: AcquireRequest,
         hung_up: asyncio.Future[None] | None = None,
         is_gone: IsCallerGone | None = None,
     ) -> Outcome | WaitEnded:
-        """Grant ``lock`` to ``holder`` for ``ttl_ms``, or return the reason why not.
+        """Grant a request, or return the reason why not.
 
         A holder that already has the lock gets the same lease again, with the later of the two
         expiry times.
 
         Args:
-            lock: The lock's name, or the names of a group, which is granted as a whole
-                (``GrantedAll``) or not at all. Lock and holder names must be within ``limits``.
-            holder: The requesting owner.
-            ttl_ms: At least 1 (milliseconds); capped at the cluster's maximum. With a session, 0
-                means as long as the session lasts.
-            metadata: A JSON list, encoded.
-            slots: Maximum number of concurrent holders (see ``Acquire.slots``).
-            wait_ms: How long to wait in the queue (milliseconds); capped at the cluster's maximum.
-            keep_ms: How long the queue position is reserved for the owner's next request.
-            session: Id of the session that the lease belongs to.
-            reason: Shown to others who wait for the lock.
-            is_any: Whether to grant any one of the named locks (``Granted``) instead of all of
-                them.
-            once_for: A label; once a run for it has succeeded, the outcome is ``AlreadyDone``.
-            period_s: The period from which the label was derived; ignored if the cluster version
-                has no periods.
-            due: The due time from which the label was derived.
-            start_terms: The terms of a scheduled start, unless they are the default.
-            provenance: What a job's start says about itself; ignored below cluster version 6.
-            outer: The caller's enclosing holds (see ``AcquireV3.outer``); ignored if the cluster
-                version does not support them.
-            key: The idempotency key, if there is one.
+            request: The locks, the holder and the options.
             hung_up: Resolved when the caller disconnects; the request then leaves the queue at
                 once.
             is_gone: Returns whether the caller has disconnected; an unsent command is then dropped.
@@ -248,85 +205,63 @@ class LockService(LockReader):
         Raises:
             NotServedError: Nothing was done, and nothing will be.
             OutcomeUnknownError: The lock may have been granted. The same holder can safely retry.
-            UpgradeUnfinishedError: The cluster version does not support ``is_any`` or ``once_for``.
+            UpgradeUnfinishedError: The cluster version lacks an option that can't be left out.
 
         """
         if self.waits.refusal is not None:  # not ``require_accepting``: this is the hot path
             raise DrainingError(self.waits.refusal)
-        terms = (
-            holder,
-            min(ttl_ms, self._settings.max_timeout_ms),
-            self._make_secret(),
-            metadata,
-            slots,
-            self._queue_time_ms(wait_ms, keep_ms) if wait_ms else 0,
-            session,
-            reason,
-        )
-        if session and not has_secret_length(session):
+        secret = self._make_secret()
+        ttl_ms = min(request.ttl_ms, self._settings.max_timeout_ms)
+        wait_ms = self._queue_time_ms(request.wait_ms, request.keep_ms) if request.wait_ms else 0
+        if request.session and not has_secret_length(request.session):
             return SessionNotFound()
+        has_outer = request.outer and self.replica.table.cluster_version >= ANY_LOCK_LEVEL
+        kind: type[AcquireAll | AcquireV3] | None = AcquireAll if request.is_group else None
+        if request.is_any or request.once_for or has_outer:
+            kind = await self._choose_versioned_kind(request)
         command: AcquireCommand
-        if is_any or once_for or (outer and self.replica.table.cluster_version >= ANY_LOCK_LEVEL):
-            command = await self._build_versioned_acquire(
-                lock,
-                terms,
-                is_any=is_any,
-                once_for=once_for,
-                period_s=period_s,
-                due=due,
-                start_terms=start_terms,
-                provenance=provenance,
-                outer=outer,
+        if kind is None:  # a plain acquire is built here, to save the hot path a call
+            names = request.locks[0]
+            command = Acquire(
+                lock=names,
+                holder=request.holder,
+                ttl_ms=ttl_ms,
+                secret=secret,
+                metadata=request.metadata,
+                slots=request.slots,
+                wait_ms=wait_ms,
+                session=request.session,
+                reason=request.reason,
             )
-            names = "".join(command.locks)
-        elif isinstance(lock, str):
-            command, names = Acquire(lock, *terms), lock
         else:
-            command, names = AcquireAll(lock, *terms), "".join(lock)
+            names = "".join(request.locks)
+            command = build_acquire_command(
+                kind, request, secret=secret, ttl_ms=ttl_ms, wait_ms=wait_ms
+            )
         if self.replica.table.was_restored and (
             delay_ms := await self._restored_lease_reuse_delay_ms(command)
         ):
             return InRestoreHoldOff(delay_ms)
         acquire = self._acquire if names.isascii() else self._acquire_under_unicode_forms
-        return await acquire(command, keep_ms, key, hung_up, is_gone)
+        return await acquire(command, request.keep_ms, request.key, hung_up, is_gone)
 
-    async def _build_versioned_acquire(
-        self,
-        lock: str | tuple[str, ...],
-        terms: _AcquireTerms,
-        *,
-        is_any: bool,
-        once_for: str,
-        period_s: int,
-        due: DueTime | None,
-        start_terms: StartTerms | None,
-        provenance: Provenance | None,
-        outer: tuple[tuple[str, int, int], ...],
-    ) -> AcquireV3:
-        """Return the command for an acquire that needs cluster version 3 or later.
+    async def _choose_versioned_kind(self, request: AcquireRequest) -> type[AcquireV3]:
+        """Return the oldest kind of command, from cluster version 3 on, that expresses a request.
 
         Raises:
-            UpgradeUnfinishedError: The cluster version lacks a feature that can't be left out.
+            UpgradeUnfinishedError: The cluster version lacks an option that can't be left out.
 
         """
-        if is_any:
-            await self._require_cluster_version(ANY_LOCK_LEVEL)
-        if once_for:
-            await self._require_cluster_version(WORK_RESULTS_LEVEL if due is None else JOBS_LEVEL)
-        locks = (lock,) if isinstance(lock, str) else lock
-        is_group = not (is_any or isinstance(lock, str))
-        fields = (locks, *terms, is_group, outer, once_for)
-        is_job = due is not None or (period_s and await self._has_cluster_version(JOBS_LEVEL))
-        job_terms = start_terms or StartTerms()
-        if job_terms.may_refuse:
-            await self._require_cluster_version(START_TERMS_LEVEL)
+        for level in request.required_levels():
+            await self._require_cluster_version(level)
+        has_period = request.period_s and await self._has_cluster_version(JOBS_LEVEL)
         # A lagging node drops the provenance: waiting for the version could fail the start.
         version = self.replica.table.cluster_version
-        if provenance is not None and version >= JOB_PROVENANCE_LEVEL:
-            return AcquireV6(*fields, period_s, due, job_terms, provenance)
-        if start_terms is not None and version >= START_TERMS_LEVEL:
-            return AcquireV5(*fields, period_s, due, start_terms)
-        return AcquireV4(*fields, period_s, due) if is_job else AcquireV3(*fields)
+        if request.provenance is not None and version >= JOB_PROVENANCE_LEVEL:
+            return AcquireV6
+        if request.start_terms is not None and version >= START_TERMS_LEVEL:
+            return AcquireV5
+        return AcquireV4 if request.due is not None or has_period else AcquireV3
 
     async def _restored_lease_reuse_delay_ms(self, command: AcquireCommand) -> int:
         """Return how long to refuse an acquire that would reuse a lease from a restore, or 0."""
@@ -506,7 +441,7 @@ class LockService(LockReader):
         Args:
             lock: The lock's name.
             secret: The lease's current secret, which the renewal replaces.
-            ttl_ms: As in :meth:`acquire`.
+            ttl_ms: As in :class:`AcquireRequest`.
             holder: When given, the lease must be this holder's.
             keeps_secret: Whether the secret stays instead, so that the renewal can be repeated.
             leaves_group: Whether the lease also leaves its group, if it has one.

@@ -37,6 +37,7 @@ from tests.support.api.history import build_history
 from tests.support.api.server import MemorySnapshots, RawResponse, raw_connection, send_raw, until
 from tests.support.costs.work import Meter
 from tests.support.selection import long, sized
+from tests.support.service.acquiring import request_lock
 from tests.support.service.history import MemoryHistory
 from tests.support.service.node import Node
 
@@ -253,7 +254,7 @@ async def test_search_in_heavily_accented_owners_and_reasons_runs_in_bounded_ste
         locks = probe.guarded.node.locks
         for number in range(200):
             texts = {"holder": costly_name(), "reason": costly_name()}
-            await locks.acquire(lock=f"job-{number}", ttl_ms=600_000, **texts)
+            await request_lock(locks, lock=f"job-{number}", ttl_ms=600_000, **texts)
 
         assert (await probe.send(probe.samples["searchLocks"], "accents")).status == 200
 

@@ -161,7 +161,7 @@ class _StubLockService(LockService):
         self._end = end
 
     @override
-    async def acquire(self, **_asked: object):  # type: ignore[no-untyped-def,override]
+    async def acquire(self, *_arguments: object):  # type: ignore[no-untyped-def,override]
         if isinstance(self._end, Exception):
             raise self._end
         return self._end

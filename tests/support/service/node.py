@@ -44,6 +44,7 @@ from gorilla.service.settings import LockSettings
 from gorilla.tls.names import ClientCertificate
 from gorilla.wire.names import ELECTION_LOCK_PREFIX
 from tests.support.domain.builders import raised
+from tests.support.service.acquiring import request_lock
 
 ORIGIN = "gorilla-1/a"
 WALL_START_MS = 1_700_000_000_000
@@ -386,7 +387,7 @@ class Node:
 
 async def acquired(node: Node, holder: str, lock: str = "db", **more: Any) -> Any:
     """Acquire a lock with a TTL of ten seconds, and return the outcome."""
-    return await node.locks.acquire(lock=lock, holder=holder, ttl_ms=10_000, **more)
+    return await request_lock(node.locks, lock=lock, holder=holder, ttl_ms=10_000, **more)
 
 
 async def waiting(node: Node, holder: str, wait_ms: int = 60_000, **more) -> asyncio.Task:

@@ -3,6 +3,7 @@
 from typing import Any
 
 from gorilla.domain import limits
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, acquired
 
 KEEP_MS = limits.QUEUE_RESERVATION_MS_MAX
@@ -13,7 +14,7 @@ def queue(node: Node, lock: str = "db") -> list[str]:
 
 
 async def held(node: Node, lock: str = "db", ttl_ms: int = 1_000_000) -> str:
-    granted = await node.locks.acquire(lock=lock, holder="ann", ttl_ms=ttl_ms)
+    granted = await request_lock(node.locks, lock=lock, holder="ann", ttl_ms=ttl_ms)
     return granted.lease.secret
 
 

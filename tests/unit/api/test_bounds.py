@@ -13,6 +13,7 @@ from gorilla.client.calls import access
 from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import ALL, grant, guarded_api
+from tests.support.service.acquiring import request_lock
 
 GROWS_IN_NFC = quote("\u0958" * 200)
 """A name that has 400 characters in NFC."""
@@ -41,7 +42,9 @@ async def test_a_name_that_exceeds_the_length_limit_after_nfc_normalisation_retu
 async def test_deeply_nested_metadata_stored_by_an_earlier_release_is_listed_in_full(levels):
     stored = "[" * levels + "]" * levels
     async with guarded_api(AccessMode.OPEN) as api:
-        await api.node.locks.acquire(lock="a", holder="o", ttl_ms=60_000, metadata=stored.encode())
+        await request_lock(
+            api.node.locks, lock="a", holder="o", ttl_ms=60_000, metadata=stored.encode()
+        )
         async with AsyncClient(api.api.base_url) as client:
             locks = [lock async for lock in client.list_locks()]
 

@@ -16,6 +16,7 @@ from gorilla.wire import job_provenance
 from tests.support.api.jobs import wall_ms
 from tests.support.api.machines import HOURLY, MachineApi, at, headers_of, raise_to_6
 from tests.support.domain.builders import raised, reloaded
+from tests.support.service.acquiring import request_lock
 from tests.support.service.lagging import LaggingNode
 from tests.support.service.node import Node, on_virtual_time
 
@@ -129,7 +130,8 @@ async def test_a_node_that_has_not_seen_the_finalising_starts_a_job_without_its_
         await api.start_as("web-1", at(hour), owner=owner, description="old")
     api.set_time(at(3))
 
-    outcome = await lagging.locks.acquire(
+    outcome = await request_lock(
+        lagging.locks,
         lock="job",
         holder=owner,
         ttl_ms=60_000,

@@ -23,6 +23,7 @@ from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
 from gorilla.wire.problems import ProblemCode as Code
 from tests.support.client.memory import MemoryClient, holders
 from tests.support.client.scripted import ScriptedIo, Step, lost, ok, problem, refused
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, on_virtual_time, turns
 
 LOCK = (
@@ -332,7 +333,7 @@ async def test_queue_order_is_preserved_across_many_long_polls():
 @on_virtual_time
 async def test_waiter_collects_the_grant_of_a_silent_node_from_another(after_s: float):
     node = Node()
-    held = await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000_000)
+    held = await request_lock(node.locks, lock="db", holder="ann", ttl_ms=1_000_000)
     one, silent = MemoryClient(node), []
     send = one.io.send
 
@@ -367,7 +368,7 @@ async def test_many_waits_of_one_client_send_about_25_long_polls_a_second_at_mos
     node = Node()
     one = MemoryClient(node)
     for number in range(200):
-        await node.locks.acquire(lock=f"db{number}", holder="ann", ttl_ms=1_000_000)
+        await request_lock(node.locks, lock=f"db{number}", holder="ann", ttl_ms=1_000_000)
     waits = [one.lock(f"db{number}", timeout=30, wait=36).acquire() for number in range(200)]
     ends = asyncio.gather(*waits, return_exceptions=True)
     await asyncio.sleep(10)
@@ -383,7 +384,7 @@ async def test_many_waits_of_one_client_send_about_25_long_polls_a_second_at_mos
 async def test_a_long_wait_in_a_session_and_for_several_locks_keeps_its_place():
     node = Node()
     order: list[str] = []
-    held = await node.locks.acquire(lock="b", holder="ann", ttl_ms=1_000_000)
+    held = await request_lock(node.locks, lock="b", holder="ann", ttl_ms=1_000_000)
 
     async def several() -> None:
         one = MemoryClient(node)
@@ -407,7 +408,7 @@ async def test_a_long_wait_in_a_session_and_for_several_locks_keeps_its_place():
 @on_virtual_time
 async def test_unsuccessful_wait_times_out_on_time_and_leaves_the_queue():
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=1_000_000)
     started_s = node.loop.time()
 
     with pytest.raises(errors.WaitTimeout) as caught:
@@ -424,7 +425,7 @@ async def test_unsuccessful_wait_times_out_on_time_and_leaves_the_queue():
 @on_virtual_time
 async def test_cancelled_waiter_leaves_no_place_in_the_queue(after_s: float):
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=1_000_000)
     call = asyncio.ensure_future(MemoryClient(node).lock("db", timeout=30, wait=100).acquire())
     await asyncio.sleep(after_s)
     call.cancel()

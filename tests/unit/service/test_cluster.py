@@ -10,6 +10,7 @@ from gorilla.domain.outcomes import Granted
 from gorilla.service.cluster import ClusterService, Readiness
 from gorilla.service.history.writer import HistoryHealth
 from gorilla.service.snapshots.writer import SnapshotHealth
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, acquired, member, on_virtual_time, waiting
 
 
@@ -80,7 +81,7 @@ async def test_a_draining_node_is_not_ready_and_still_serves():
     node = Node()
 
     node.cluster.start_draining()
-    outcome = await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000)
+    outcome = await request_lock(node.locks, lock="db", holder="ann", ttl_ms=1_000)
 
     assert failing(node.cluster.readiness()) == ["not_draining"]
     assert not node.cluster.readiness().ready
@@ -90,8 +91,8 @@ async def test_a_draining_node_is_not_ready_and_still_serves():
 @on_virtual_time
 async def test_status_reflects_the_replicated_state():
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=60_000)
-    granted = await node.locks.acquire(lock="other", holder="ann", ttl_ms=60_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=60_000)
+    granted = await request_lock(node.locks, lock="other", holder="ann", ttl_ms=60_000)
     assert isinstance(granted, Granted)
     await node.locks.release("other", granted.lease.secret)
     await asyncio.sleep(1)

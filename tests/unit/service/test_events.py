@@ -11,6 +11,7 @@ from gorilla.domain.table import LockTable
 from gorilla.service.events import EventLog, MembershipRecorder
 from gorilla.service.ports import MemberProgress
 from gorilla.service.replication.replica import LockReplica
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, member, on_virtual_time, turns
 from tests.support.service.replicas import OURS, HandClock, ReplicaHarness, acquire
 
@@ -232,13 +233,13 @@ def noted(node: Node) -> list[tuple[str, ...]]:
 async def test_the_leader_records_a_membership_event_only_when_the_members_change():
     node = Node()
     noting = MembershipRecorder(node.consensus, node.replica, node.proposals)
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=10_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=10_000)
     await noting.record_if_changed()
     await noting.record_if_changed()
     assert noted(node) == []
 
     node.consensus.progress = (MemberProgress(member=member("gorilla-2"), connected=True),)
-    await node.locks.acquire(lock="db2", holder="ann", ttl_ms=10_000)
+    await request_lock(node.locks, lock="db2", holder="ann", ttl_ms=10_000)
     await noting.record_if_changed()
     await noting.record_if_changed()
 

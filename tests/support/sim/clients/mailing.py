@@ -9,6 +9,7 @@ from gorilla.domain.commands import DueTime, ExplainedFailure, StartTerms, WorkO
 from gorilla.domain.labels import scheduled_label
 from gorilla.domain.outcomes import AlreadyDone, AttemptsExhausted, Granted, Overdue
 from gorilla.service.locks.service import LockService, UnstartedWork
+from tests.support.service.acquiring import request_lock
 from tests.support.sim.clients.nightly import Call, Script
 from tests.support.sim.record.jobs import ATTEMPTS, MAILING_LOCK, ScheduledStart
 
@@ -67,7 +68,8 @@ class _Job:
             wall_ms = table.now_ms + table.wall_offset_ms
             self._start.overdue_wall_ms = wall_ms + self._rng.randint(1, INTERVAL_MS)
         terms = StartTerms(False, self._start.overdue_wall_ms, ATTEMPTS)
-        return await locks.acquire(
+        return await request_lock(
+            locks,
             lock=MAILING_LOCK,
             holder=self._name,
             ttl_ms=int(TTL_S * 1_000),

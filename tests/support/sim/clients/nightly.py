@@ -14,6 +14,7 @@ from gorilla.domain.commands import SaveCheckpoint, WorkOutcome
 from gorilla.domain.outcomes import AlreadyDone, CheckpointStored, Granted, NotFound, Released
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from gorilla.service.locks.service import LockService
+from tests.support.service.acquiring import request_lock
 from tests.support.sim.record.jobs import JobRun, Save
 
 if TYPE_CHECKING:
@@ -131,7 +132,8 @@ class _Job:
             yield 0.1
 
     async def _acquire(self, locks: LockService) -> object:
-        outcome = await locks.acquire(
+        outcome = await request_lock(
+            locks,
             lock=LOCK,
             holder=self._name,
             ttl_ms=int(TTL_S * 1_000),

@@ -43,6 +43,7 @@ from gorilla.service.errors import NotServedError, OutcomeUnknownError, UpgradeU
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import IdempotencyKey
+from tests.support.service.acquiring import request_lock
 from tests.support.sim.clients.queueing import Call, QueueResponse
 from tests.support.sim.nodes.parts import Process, current_operation
 from tests.support.sim.record.history import RequestKind, RequestSpec, Result
@@ -130,7 +131,8 @@ async def _acquire(
     locks: LockService, lock: str | tuple[str, ...], call: Call, key: IdempotencyKey | None
 ) -> Any:
     spec, owner = call.operation.spec, call.operation.client
-    return await locks.acquire(
+    return await request_lock(
+        locks,
         lock=lock,
         holder=await locks.make_unique_owner(owner, key) if spec.job else owner,
         ttl_ms=spec.timeout_ms,

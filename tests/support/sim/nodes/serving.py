@@ -19,6 +19,7 @@ from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from gorilla.service.locks.reads import LeaseView, LockView
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.waits import WaitEnded
+from tests.support.service.acquiring import request_lock
 from tests.support.sim.clients.workload import Answer, Request
 from tests.support.sim.nodes.parts import current_operation
 from tests.support.sim.record.history import Kind, Result
@@ -50,7 +51,8 @@ async def _call(locks: LockService, request: Request) -> Any:
     operation, token = request.operation, request.operation.token or ""
     match operation.kind:
         case Kind.ACQUIRE:
-            return await locks.acquire(
+            return await request_lock(
+                locks,
                 lock=operation.resource,
                 holder=operation.client,
                 ttl_ms=request.timeout_ms,

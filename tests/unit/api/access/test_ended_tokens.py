@@ -129,9 +129,9 @@ async def test_token_revoked_during_a_repeated_acquire_does_not_release_the_lock
         first = await api.acquire("ci", "db")
         acquire = api.node.locks.acquire
 
-        async def revoked_after(**asked):
-            outcome = await acquire(**asked)
-            await api.node.tokens.revoke(asked["holder"].partition("\x1f")[2])
+        async def revoked_after(request, *arguments):
+            outcome = await acquire(request, *arguments)
+            await api.node.tokens.revoke(request.holder.partition("\x1f")[2])
             return outcome
 
         monkeypatch.setattr(api.node.locks, "acquire", revoked_after)

@@ -4,6 +4,7 @@ import asyncio
 
 from gorilla.daemon.node.replica_sources import ReplicaSnapshotSource
 from gorilla.domain.outcomes import Granted
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, on_virtual_time
 
 
@@ -11,7 +12,7 @@ from tests.support.service.node import Node, on_virtual_time
 async def test_state_digest_changes_with_a_lock_but_not_with_time_alone():
     node = Node()
     source = ReplicaSnapshotSource("n1", node.consensus, node.replica)
-    granted = await node.locks.acquire(lock="db", holder="ann", ttl_ms=60_000)
+    granted = await request_lock(node.locks, lock="db", holder="ann", ttl_ms=60_000)
     assert isinstance(granted, Granted)
     held, written = source.state_fingerprint(), node.consensus.index
     await asyncio.sleep(20)

@@ -11,6 +11,7 @@ from gorilla.service.history.records import Hold
 from gorilla.service.locks import concerns
 from gorilla.service.locks.concerns import ConcernKind, ConcernMonitor, usual_hold_range
 from gorilla.service.settings import LockSettings
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, on_virtual_time
 
 MINUTE_S = 60
@@ -27,7 +28,7 @@ class ConcernNode(Node):
 
     async def take(self, lock, holder="anna", ttl_s=600, **more):
         return (
-            await self.locks.acquire(lock=lock, holder=holder, ttl_ms=ttl_s * 1000, **more)
+            await request_lock(self.locks, lock=lock, holder=holder, ttl_ms=ttl_s * 1000, **more)
         ).lease
 
     async def hold(self, lock, seconds, holder="anna"):
@@ -44,8 +45,8 @@ class ConcernNode(Node):
             await self.locks.release(lock=lock, secret=lease.secret)
 
     async def queue(self, lock, holder="ben", **more):
-        waiting = self.locks.acquire(
-            lock=lock, holder=holder, ttl_ms=60_000, wait_ms=DAY_MS, **more
+        waiting = request_lock(
+            self.locks, lock=lock, holder=holder, ttl_ms=60_000, wait_ms=DAY_MS, **more
         )
         self.tasks.append(asyncio.ensure_future(waiting))
         await asyncio.sleep(0.1)

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.domain.commands import PolicyV7, SetPolicyV7
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 
 
@@ -36,7 +37,7 @@ async def test_remaining_hold_time_is_estimated_only_from_past_holds_that_lasted
         held = await acquired(node, "zoe")
         await asyncio.sleep(held_s)
         await node.locks.release("db", held.lease.secret)
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
 
     estimates = []
     for _ in range(3):
@@ -68,7 +69,7 @@ async def test_explanation_of_a_free_lock_names_what_blocks_its_first_waiter():
     node = Node()
     await acquired(node, "zoe", "y")
     call = asyncio.ensure_future(
-        node.locks.acquire(lock=("x", "y"), holder="ann", ttl_ms=10_000, wait_ms=5_000)
+        request_lock(node.locks, lock=("x", "y"), holder="ann", ttl_ms=10_000, wait_ms=5_000)
     )
     await turns(8)
 
@@ -90,8 +91,8 @@ async def test_holder_of_a_lock_with_free_slots_is_not_reported_as_blocking():
     for owner in ("bob", "cay"):
         await acquired(node, owner, "tools", slots=2)
     call = asyncio.ensure_future(
-        node.locks.acquire(
-            lock=("pool", "tools"), holder="ann", ttl_ms=10_000, slots=2, wait_ms=5_000
+        request_lock(
+            node.locks, lock=("pool", "tools"), holder="ann", ttl_ms=10_000, slots=2, wait_ms=5_000
         )
     )
     await turns(8)

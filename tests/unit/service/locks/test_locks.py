@@ -24,11 +24,12 @@ from gorilla.service.ports import MemberProgress
 from gorilla.service.replication.submission import new_secrets
 from gorilla.service.settings import LockSettings
 from gorilla.service.time import CLOCK_SLEW_FRACTION_MAX
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import WALL_START_MS, Fate, Node, member, on_virtual_time
 
 
 async def acquire(node: Node, lock: str, holder: str = "ann", ttl_ms: int = 60_000) -> Granted:
-    outcome = await node.locks.acquire(lock=lock, holder=holder, ttl_ms=ttl_ms)
+    outcome = await request_lock(node.locks, lock=lock, holder=holder, ttl_ms=ttl_ms)
     assert isinstance(outcome, Granted)
     return outcome
 
@@ -41,7 +42,7 @@ async def test_a_free_lock_is_granted_and_a_held_one_is_not():
     node = Node()
 
     granted = await acquire(node, "db", "ann")
-    held = await node.locks.acquire(lock="db", holder="bob", ttl_ms=1_000)
+    held = await request_lock(node.locks, lock="db", holder="bob", ttl_ms=1_000)
 
     assert granted.is_new
     assert granted.remaining_ms == 60_000
@@ -64,7 +65,7 @@ async def test_repeated_acquire_by_the_holder_returns_the_same_lease_and_secret(
 @on_virtual_time
 async def test_metadata_is_returned_unchanged():
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000, metadata=b'["x",{"y":1}]')
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=1_000, metadata=b'["x",{"y":1}]')
 
     shown = await node.locks.show("db")
 
@@ -138,7 +139,7 @@ async def test_malformed_lease_secret_is_not_found_without_a_proposal(secret):
 async def test_restored_cluster_refuses_grants_with_the_remaining_hold_off():
     node = Node(table=build_restored_table(LockTable(), fencing_floor=0, hold_ms=30_000))
 
-    outcome = await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000)
+    outcome = await request_lock(node.locks, lock="db", holder="ann", ttl_ms=1_000)
 
     assert outcome == InRestoreHoldOff(30_000)
 

@@ -29,6 +29,7 @@ from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.waits import WaitEnded
 from tests.support.api.direct import request_json
 from tests.support.selection import sized
+from tests.support.service.acquiring import request_lock
 from tests.support.service.lagging import LaggingNode
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 from tests.support.service.old_names import APART, COMPOSED, OldNode
@@ -220,7 +221,7 @@ async def test_lock_held_under_another_unicode_form_of_its_name_is_not_granted(a
     secret = old.holds(APART)
 
     refused = await acquired(node, "bob", asked)
-    both = await node.locks.acquire(lock=("a", asked), holder="bob", ttl_ms=9_000)
+    both = await request_lock(node.locks, lock=("a", asked), holder="bob", ttl_ms=9_000)
     assert isinstance(refused, Held)
     assert isinstance(both, Held)
     assert holders(node) == {APART: ["ann"]}
@@ -237,7 +238,7 @@ async def test_waiters_for_a_non_nfc_name_get_the_lock_under_its_nfc_name_in_ord
     secret = OldNode(node).holds(APART)
     first = await waiting(node, "bob", lock=COMPOSED)
     second = await waiting(node, "cid", lock=APART)
-    group = await node.locks.acquire(lock=(COMPOSED,), holder="dan", ttl_ms=9_000)
+    group = await request_lock(node.locks, lock=(COMPOSED,), holder="dan", ttl_ms=9_000)
     assert isinstance(group, Held | ReservedForWaiter)
 
     await node.locks.release(APART, secret)
@@ -288,7 +289,7 @@ async def test_group_granted_under_legacy_names_is_returned_to_its_owner_again()
     old = OldNode(node)
     old.write(AcquireAll(("a", APART), "ann", 60_000, "s", b"[]", 1, 0, "", ""))
 
-    again = await node.locks.acquire(lock=("a", COMPOSED), holder="ann", ttl_ms=9_000)
+    again = await request_lock(node.locks, lock=("a", COMPOSED), holder="ann", ttl_ms=9_000)
 
     assert isinstance(again, GrantedAll)
     assert not again.is_new
@@ -383,7 +384,7 @@ class RandomOwners:
         locks = self.random.choice([self.node.locks, *(one.locks for one in self.nodes)])
         name = self.random.choice((COMPOSED, APART))
         await turns(self.random.randrange(4))
-        outcome = await locks.acquire(lock=name, holder=owner, ttl_ms=3_600_000)
+        outcome = await request_lock(locks, lock=name, holder=owner, ttl_ms=3_600_000)
         if isinstance(outcome, Granted):
             self.told[owner] = outcome.lease
             held = {one.holder for one in self.told.values() if self.is_held(one)}

@@ -13,6 +13,7 @@ from gorilla.service.errors import DrainingError
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.service.settings import LockSettings
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 from tests.support.service.places import KEEP_MS, asked, held, queue
 
@@ -273,8 +274,8 @@ async def test_group_wait_reserves_its_position_at_all_of_its_locks():
     locks = ("a", "b")
 
     async def wanted(wait_ms: int) -> Any:
-        return await node.locks.acquire(
-            lock=locks, holder="bob", ttl_ms=10_000, wait_ms=wait_ms, keep_ms=KEEP_MS
+        return await request_lock(
+            node.locks, lock=locks, holder="bob", ttl_ms=10_000, wait_ms=wait_ms, keep_ms=KEEP_MS
         )
 
     ended = await wanted(1_000)

@@ -9,6 +9,7 @@ from gorilla.domain.table import LockTable
 from gorilla.service.locks import spellings
 from gorilla.service.locks.spellings import SpellingMonitor
 from tests.support.domain.builders import raised
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, on_virtual_time
 
 HOUR_S = 3_600
@@ -16,7 +17,9 @@ PAIR = ["cron/backup", "cron%2Fbackup"]
 
 
 async def hold(node, *locks, **more):
-    acquiring = (node.locks.acquire(lock=x, holder="anna", ttl_ms=60_000, **more) for x in locks)
+    acquiring = (
+        request_lock(node.locks, lock=x, holder="anna", ttl_ms=60_000, **more) for x in locks
+    )
     return [granted.lease for granted in await asyncio.gather(*acquiring)]
 
 

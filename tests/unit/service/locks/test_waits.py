@@ -14,6 +14,7 @@ from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.pacing import DEFAULT_WEIGHT_PER_CHUNK
 from gorilla.service.replication.submission import IdempotencyKey
 from gorilla.service.settings import LockSettings
+from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Fate, Node, acquired, on_virtual_time, turns, waiting
 
 
@@ -41,7 +42,7 @@ async def test_waiters_are_served_in_order_and_each_lease_counts_from_its_grant(
 @on_virtual_time
 async def test_heartbeats_keep_waiters_queued_beyond_the_idle_node_timeout():
     node = Node()
-    held = await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    held = await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
     call = await waiting(node, "bob")
     await asyncio.sleep(30)
 
@@ -53,7 +54,7 @@ async def test_heartbeats_keep_waiters_queued_beyond_the_idle_node_timeout():
 @on_virtual_time
 async def test_expired_wait_reports_a_timeout_and_leaves_the_queue():
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
 
     outcome = await acquired(node, "bob", wait_ms=2_000)
 
@@ -67,13 +68,13 @@ async def test_expired_wait_reports_a_timeout_and_leaves_the_queue():
 async def test_timed_out_wait_never_reports_less_than_the_requested_time():
     """Cluster time counts whole milliseconds, so the table may be almost 1 ms early."""
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
     await asyncio.sleep(0.0009)
     call = await waiting(node, "bob", wait_ms=50)
     while not call.done():
         # Any entry lets cluster time pass.
         await asyncio.sleep(0.0001)
-        await node.locks.acquire(lock="other", holder="cay", ttl_ms=1_000)
+        await request_lock(node.locks, lock="other", holder="cay", ttl_ms=1_000)
 
     outcome = await call
     assert outcome.why is WaitEndReason.TIMEOUT
@@ -83,7 +84,7 @@ async def test_timed_out_wait_never_reports_less_than_the_requested_time():
 @on_virtual_time
 async def test_wait_times_out_without_a_leader_and_is_not_granted_later():
     node = Node()
-    held = await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    held = await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
     call = await waiting(node, "bob", wait_ms=2_000)
     node.consensus.lose_leader()
 
@@ -101,7 +102,7 @@ async def test_wait_times_out_without_a_leader_and_is_not_granted_later():
 @on_virtual_time
 async def test_disconnected_caller_leaves_the_queue_immediately():
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
     hung_up = asyncio.get_running_loop().create_future()
     call = await waiting(node, "bob", hung_up=hung_up)
 
@@ -116,7 +117,7 @@ async def test_disconnected_caller_leaves_the_queue_immediately():
 @on_virtual_time
 async def test_cancelled_call_leaves_the_queue():
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
     call = await waiting(node, "bob")
 
     call.cancel()
@@ -164,7 +165,7 @@ async def test_grant_to_a_caller_that_just_disconnected_is_undone():
 @on_virtual_time
 async def test_draining_node_fails_waiting_calls_definitely():
     node = Node()
-    await node.locks.acquire(lock="db", holder="ann", ttl_ms=100_000)
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=100_000)
     call = await waiting(node, "bob")
 
     node.locks.waits.drain()
@@ -182,7 +183,7 @@ async def test_a_draining_node_dequeues_all_its_waiters_even_if_they_exceed_one_
     node = Node()
     locks = [f"db{number}" for number in range(3 * DEFAULT_WEIGHT_PER_CHUNK)]
     for lock in locks:
-        await node.locks.acquire(lock=lock, holder="ann", ttl_ms=100_000)
+        await request_lock(node.locks, lock=lock, holder="ann", ttl_ms=100_000)
     calls = [await waiting(node, f"bob-{lock}", lock=lock) for lock in locks]
 
     node.locks.waits.drain()
@@ -324,7 +325,7 @@ async def test_group_wait_is_granted_when_all_of_its_locks_are_free():
     node = Node()
     held = await acquired(node, "ann", "b")
     call = asyncio.ensure_future(
-        node.locks.acquire(lock=("a", "b"), holder="bob", ttl_ms=10_000, wait_ms=5_000)
+        request_lock(node.locks, lock=("a", "b"), holder="bob", ttl_ms=10_000, wait_ms=5_000)
     )
     await turns(8)
     assert isinstance(await acquired(node, "eve", "b"), Held)
