@@ -142,7 +142,8 @@ def _apply_acquire_command(
         *request_key,
     )
     if isinstance(command, AcquireV3):
-        request = _prepare_versioned_request(state, command, request)
+        request = _with_versioned_fields(state, command, request)
+        _record_start_if_job(state, command, request)
     outcome = (
         policy_refusal(state, request)
         or (request.once_for and pauses.pause_refusal(state, request))
@@ -176,8 +177,8 @@ def _cap_wait_by_policies(state: WorkingState, locks: tuple[str, ...], wait_ms: 
     return wait_ms
 
 
-def _prepare_versioned_request(state: WorkingState, command: AcquireV3, request: Waiter) -> Waiter:
-    """Return the request with the fields of version 3 and later, and record a job's start."""
+def _with_versioned_fields(state: WorkingState, command: AcquireV3, request: Waiter) -> Waiter:
+    """Return the request with the fields of cluster version 3 and later."""
     request = replace(
         request, outer=_verified_outer_holds(state, command), once_for=command.once_for
     )
@@ -185,9 +186,13 @@ def _prepare_versioned_request(state: WorkingState, command: AcquireV3, request:
         request = replace(request, locks=_eligible_any_of_locks(state, request))
     if isinstance(command, AcquireV4):
         request = schedules.with_job_fields(state, command, request)
-        if request.once_for and not policy_refusal(state, request):
-            schedules.record_start(state, command, request)
     return request
+
+
+def _record_start_if_job(state: WorkingState, command: AcquireV3, request: Waiter) -> None:
+    """Record a job's start even if it gets no lock, unless a policy forbids the request."""
+    if isinstance(command, AcquireV4) and request.once_for and not policy_refusal(state, request):
+        schedules.record_start(state, command, request)
 
 
 def _verified_outer_holds(state: WorkingState, command: AcquireV3) -> tuple[tuple[str, int], ...]:

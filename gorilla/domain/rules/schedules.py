@@ -69,7 +69,7 @@ def record_start(state: WorkingState, command: AcquireV4, request: Waiter) -> No
         return
     runs = results.runs_for(state, lock, request).with_description(description)
     if command.due is not None and not is_start_before_end(runs, command.due):
-        runs = _with_scheduled_start(state, runs, command, command.due, request)
+        runs = _apply_scheduled_start(state, runs, command, command.due, request)
     state.results.set_runs(lock, results.with_recorded_period(runs, request.period_s))
 
 
@@ -81,9 +81,10 @@ def is_start_before_end(runs: RunHistory, due: DueTime) -> bool:
     return not starters.is_start_after(due, ended.last_due_wall_ms, ended.ended_wall_ms)
 
 
-def _with_scheduled_start(
+def _apply_scheduled_start(
     state: WorkingState, runs: RunHistory, command: AcquireV4, due: DueTime, request: Waiter
 ) -> RunHistory:
+    """Return the job's record after a start, which may also pause grants after a restore."""
     version, holder, wall_ms = state.cluster_version, request.holder, state.wall_ms
     provenance = _provenance_of(command) if version >= JOB_PROVENANCE_LEVEL else None
     if provenance is not None:
