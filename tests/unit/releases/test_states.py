@@ -3,9 +3,11 @@
 ``tests/released/VERSION.bin`` holds logs drawn as in ``test_domain_queue_model``, each with the
 running digest and the snapshot that the release's own code made of it. Those of 0.2.0 also have
 access tokens and holders with an identity; later ones come from ``table_streams``. The files
-never change: if a test here fails, the change needs a new feature level.
+never change: if a test here fails, the change needs a new feature level. The failure names the
+rule that was broken, and the first entry and field that differ.
 """
 
+import re
 import typing
 import zlib
 
@@ -28,11 +30,23 @@ from gorilla.domain.events import (
 )
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Done, Held
+from gorilla.domain.rules import held_locks
 from gorilla.domain.state import snapshot_format
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, ClusterVersionError
 from tests.support.domain.builders import Caller, acquire, raising, release, reloaded
-from tests.support.releases.builds import NEWEST, RELEASES
+from tests.support.releases.builds import NEWEST, RELEASES, released_build
+from tests.support.releases.differences import (
+    APPLY_AS_BEFORE,
+    LEVEL_OF_NEW_COMMAND,
+    NO_NEW_FIELD,
+    SNAPSHOT_AS_BEFORE,
+    Difference,
+    as_stored,
+    compare_replay,
+    compare_snapshot,
+    compare_value,
+)
 from tests.support.tree import ROOT
 
 RELEASED = ROOT / "tests" / "released"
@@ -49,18 +63,70 @@ def kept(version: str) -> Kept:
     return msgspec.msgpack.decode(zlib.decompress(packed), type=Kept)
 
 
-@pytest.mark.parametrize("version", RELEASES)
-def test_log_of_an_earlier_release_replays_to_the_same_state(version):
+def snapshot_of(table: LockTable) -> bytes:
+    return b"".join(table.freeze().chunks())
+
+
+def find_replay_difference(version: str, temporary: pytest.TempPathFactory) -> Difference | None:
+    """Replay a release's logs. Only after a difference is its code unpacked, to find the entry."""
     released = kept(version)
     assert len(released.runs) == 16
 
-    for entries, chain, snapshot in released.runs:
+    for number, (entries, chain, snapshot) in enumerate(released.runs):
         table = LockTable(bounds=released.bounds)
         for data in entries:
             table.apply(codec.decode_entry(data))
-        assert table.cluster_version == RELEASES[version].level
-        assert table.chain == chain
-        assert b"".join(table.freeze().chunks()) == snapshot
+        if (at_end := compare_snapshot(snapshot_of(table), snapshot)) is None:
+            assert (table.cluster_version, table.chain) == (RELEASES[version].level, chain)
+            continue
+        try:
+            release = released_build(version, temporary)
+        except (pytest.skip.Exception, pytest.fail.Exception):
+            return at_end.within(f"the end of log {number} (the git history would show the entry)")
+        first = compare_replay(release, released.bounds, entries) or at_end
+        return first.within(f"log {number} of {version}")
+    return None
+
+
+def fail_if(difference: Difference | None) -> None:
+    if difference is not None:
+        pytest.fail(str(difference), pytrace=False)
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_log_of_an_earlier_release_replays_to_the_same_state(version, tmp_path_factory):
+    fail_if(find_replay_difference(version, tmp_path_factory))
+
+
+def test_a_changed_rule_is_reported_with_its_entry_and_outcome(monkeypatch, tmp_path_factory):
+    released_build(NEWEST, tmp_path_factory)  # skips the test without the git history
+    monkeypatch.setattr(held_locks, "_NOT_FOUND", Done())
+
+    difference = find_replay_difference(NEWEST, tmp_path_factory)
+
+    assert difference.rule == APPLY_AS_BEFORE
+    assert re.search(r"entry \d+, .*outcomes.* is Done\(.*, not NotFound", difference.where)
+
+
+def test_an_added_field_is_reported_by_name():
+    class LongerDone(Done, frozen=True, tag=Done.__struct_config__.tag):
+        note: str = ""
+
+    difference = compare_value("outcomes", [Done(), LongerDone()], as_stored([Done(), Done()]))
+
+    assert difference.rule == NO_NEW_FIELD
+    assert re.fullmatch(r"outcomes\[1\] is a LongerDone .* note", difference.where)
+
+
+def test_a_changed_snapshot_format_is_told_from_a_changed_state(monkeypatch):
+    released = kept("0.5.0")
+    tables = [LockTable.load([data], released.bounds) for _, _, data in released.runs]
+    table = next(table for table in tables if table.waiters)
+    before = snapshot_of(table)
+    monkeypatch.setattr(snapshot_format, "_FIRST_FORMAT_WITH_ALL_FIELDS", 5)
+
+    assert compare_snapshot(snapshot_of(table), before).rule == SNAPSHOT_AS_BEFORE
+    assert compare_snapshot(snapshot_of(LockTable()), before).rule == APPLY_AS_BEFORE
 
 
 @pytest.mark.parametrize("version", RELEASES)
@@ -69,7 +135,10 @@ def test_entries_of_an_earlier_release_are_re_encoded_to_the_same_bytes(version)
         for data in entries:
             entry = codec.decode_entry(data)
             batches = [codec.encode_batch(batch) for batch in entry.batches]
-            assert codec.encode_entry(entry.stamp, batches, entry.raises_to) == data
+            encoded = codec.encode_entry(entry.stamp, batches, entry.raises_to)
+            if encoded != data:
+                fail_if(compare_value("batches", entry.batches, msgspec.msgpack.decode(data)[2]))
+            assert encoded == data, NO_NEW_FIELD
 
 
 def test_no_command_is_added_to_a_released_cluster_version():
@@ -79,7 +148,9 @@ def test_no_command_is_added_to_a_released_cluster_version():
     written = {type(one) for e in entries for batch in e.batches for _, one in batch.commands}
 
     levels = {kind: COMMAND_LEVELS.get(kind, FIRST_LEVEL) for kind in typing.get_args(Command)}
-    assert {kind for kind, level in levels.items() if level <= release.level} == written
+    of_released_levels = {kind for kind, level in levels.items() if level <= release.level}
+    assert of_released_levels - written == set(), LEVEL_OF_NEW_COMMAND
+    assert written - of_released_levels == set(), APPLY_AS_BEFORE
 
 
 @pytest.mark.parametrize("version", RELEASES)
@@ -88,8 +159,8 @@ def test_snapshot_of_an_earlier_release_loads_completely(version):
 
     for _, chain, snapshot in released.runs:
         table = LockTable.load([snapshot], released.bounds)
+        fail_if(compare_snapshot(snapshot_of(table), snapshot))
         assert table.chain == chain
-        assert b"".join(table.freeze().chunks()) == snapshot
 
 
 def test_the_newest_release_fixture_covers_every_section_of_its_snapshot_format():
