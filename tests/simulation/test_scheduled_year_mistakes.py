@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gorilla.cli.jobs.notifier.plans import Planner
 from gorilla.domain.state.results import JobRun
 from gorilla.service.jobs import (
+    beginnings,
     causes,
     changes,
     instability,
@@ -23,7 +24,6 @@ from gorilla.service.jobs import (
 )
 from gorilla.service.jobs.absences import KnownAbsences
 from gorilla.service.jobs.causes import Cause
-from gorilla.service.jobs.changes import Comparison
 from gorilla.service.jobs.clock import LeaderClock
 from gorilla.service.jobs.extensions import Extensions
 from gorilla.service.jobs.problems import Finding, Kind
@@ -122,13 +122,13 @@ def success_clears_off_schedule(patch):
 
 
 def off_schedule_never_ends(patch):
-    find = rules.find_disagreement
+    find = rules.find_off_schedule_pattern
 
     def find_forever(calendar, starts_ms, now_ms):
         found = find(calendar, starts_ms, max(starts_ms, default=now_ms))
         return found and found._replace(until_wall_ms=LAST_WALL_MS)
 
-    patch.setattr(rules, "find_disagreement", find_forever)
+    patch.setattr(rules, "find_off_schedule_pattern", find_forever)
 
 
 def one_catch_up_raises_an_alarm(patch):
@@ -286,9 +286,11 @@ def dead_line_looks_like_an_edit(patch):
 
 
 def registration_counts_as_a_start(patch):
-    cut = past._cut_schedule
+    cut = past._rewind_schedule
     patch.setattr(
-        past, "_cut_schedule", lambda one, *given: cut(replace(one, registered_wall_ms=0), *given)
+        past,
+        "_rewind_schedule",
+        lambda one, *given: cut(replace(one, registered_wall_ms=0), *given),
     )
 
 
@@ -298,7 +300,7 @@ def each_change_of_an_unstable_job_is_told(patch):
 
 def unstable_job_settles_after_its_failures_are_dropped(patch):
     patch.setattr(instability, "STEADY_FAILURES", 30)
-    patch.setattr(changes, "may_have_dropped_relapse", lambda *_: False)
+    patch.setattr(beginnings, "may_have_dropped_relapse", lambda *_: False)
 
 
 def each_job_reports_the_lost_machine(patch):
@@ -325,19 +327,20 @@ def machine_that_has_left_is_missing(patch):
 
 
 def end_of_a_warning_is_a_recovery(patch):
-    def list_return(comparison):
+    def find_return(comparison):
         if comparison.earlier_absences and not comparison.after.absences:
-            yield Finding(Kind.RECOVERED, absences=comparison.earlier_absences)
+            return Finding(Kind.RECOVERED, absences=comparison.earlier_absences)
+        return None
 
-    patch.setattr(Comparison, "_list_return", list_return)
+    patch.setattr(changes, "find_return", find_return)
 
 
 def recovery_is_not_told(patch):
-    patch.setattr(Comparison, "_list_improvement", lambda _: [])
+    patch.setattr(changes, "find_improvement", lambda _: None)
 
 
 def schedule_ends_in_silence(patch):
-    patch.setattr(Comparison, "_list_ended_schedules", lambda _: ())
+    patch.setattr(changes, "list_schedule_ends", lambda _: ())
 
 
 def warnings_are_not_told(patch):
@@ -345,7 +348,7 @@ def warnings_are_not_told(patch):
 
 
 def miss_between_two_deliveries_is_lost(patch):
-    patch.setattr(Comparison, "_list_skip", lambda _: ())
+    patch.setattr(changes, "find_skip", lambda _: None)
 
 
 def checkpoint_stands_still(patch):

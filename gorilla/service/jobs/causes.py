@@ -47,31 +47,47 @@ def find_failure_cause(run: JobRun) -> Cause:
 
 def find_miss_cause(job: JobStatus, missed: ScheduleStatus, at_ms: int) -> Cause:
     """Return how far the starts since the first missed due time got."""
-    schedule = missed.schedule
     if find_stopped_run(job.runs, missed):
         return Cause.STOPPED
-    was_started = missed.due_wall_ms <= schedule.last_due_wall_ms <= at_ms + CLOCK_TOLERANCE_MS
-    if schedule.has_started and was_started:
-        is_late_run = missed.is_running and schedule.last_start_wall_ms >= missed.missed_wall_ms
-        is_blocked = not is_late_run or _has_started_without_a_gap(missed)
-        return Cause.BLOCKED if is_blocked else Cause.NOT_STARTED
-    return Cause.SCHEDULE_CHANGED if find_edited_schedule(job, missed) else Cause.NOT_STARTED
+    if _was_started(missed, at_ms):
+        return Cause.BLOCKED if _was_blocked(missed) else Cause.NOT_STARTED
+    if find_edited_schedule(job, missed):
+        return Cause.SCHEDULE_CHANGED
+    return Cause.NOT_STARTED
+
+
+def _was_started(missed: ScheduleStatus, at_ms: int) -> bool:
+    """Return whether the missed due time or a later one has had a start."""
+    schedule = missed.schedule
+    if not schedule.has_started:
+        return False
+    return missed.due_wall_ms <= schedule.last_due_wall_ms <= at_ms + CLOCK_TOLERANCE_MS
+
+
+def _was_blocked(missed: ScheduleStatus) -> bool:
+    """If 03:00 is missed, the start of the run that goes on at 04:00 shows nothing about it."""
+    is_late_run = missed.is_running and missed.schedule.last_start_wall_ms >= missed.missed_wall_ms
+    return not is_late_run or _has_started_without_a_gap(missed)
 
 
 def _has_started_without_a_gap(missed: ScheduleStatus) -> bool:
     """Return whether a machine has started the missed due time, and each later one."""
     due_ms = missed.due_wall_ms
-    return any(
-        one.first_due_wall_ms <= due_ms < one.last_due_wall_ms and one.returned_wall_ms < due_ms
-        for one in missed.machines
-    )
+    for starter in missed.machines:
+        spans_due_time = starter.first_due_wall_ms <= due_ms < starter.last_due_wall_ms
+        if spans_due_time and starter.returned_wall_ms < due_ms:
+            return True
+    return False
 
 
 def find_stopped_run(runs: RunHistory, missed: ScheduleStatus) -> JobRun | None:
     """Return the latest run for a missed due time that began, and ended without an outcome."""
-    unknown = (x for x in reversed(runs.undone) if x.end is RunEndStatus.UNKNOWN)
-    own = (x for x in unknown if belongs_to_schedule(missed.schedule, x))
-    return next((x for x in own if x.due_wall_ms >= missed.due_wall_ms and x.attempts != 0), None)
+    for run in reversed(runs.undone):
+        if run.end is not RunEndStatus.UNKNOWN or run.attempts == 0:
+            continue
+        if belongs_to_schedule(missed.schedule, run) and run.due_wall_ms >= missed.due_wall_ms:
+            return run
+    return None
 
 
 def find_edited_schedule(job: JobStatus, missed: ScheduleStatus) -> ScheduleStatus | None:
@@ -84,8 +100,10 @@ def find_edited_schedule(job: JobStatus, missed: ScheduleStatus) -> ScheduleStat
         from_ms = missed.calendar.at_or_before(from_ms - 1)
     from_ms = min(from_ms, old.last_start_wall_ms - EDIT_ROLLOUT_MS_MAX)
     from_ms = max(from_ms, old.first_start_wall_ms + 1)
-    others = (x for x in job.live_schedules if x.state is not JobState.MISSED)
-    return next((x for x in others if appeared_ms(x.schedule) >= from_ms), None)
+    for status in job.live_schedules:
+        if status.state is not JobState.MISSED and appeared_ms(status.schedule) >= from_ms:
+            return status
+    return None
 
 
 def find_overrun_cause(
@@ -111,9 +129,12 @@ def find_overrun_cause(
 
 def _find_hang_ms(status: ScheduleStatus, active: ActiveRun) -> int:
     """Return from when a run hangs if it goes on; later if the run before was too long as well."""
-    failure = status.failure
-    previous = failure if failure and has_overrun(status.calendar, failure) else status.slow
-    usual_ms = 0 if previous is None else previous.held_ms or 0
+    previous = status.slow
+    if status.failure is not None and has_overrun(status.calendar, status.failure):
+        previous = status.failure
+    if previous is None:
+        return status.overrun_wall_ms
+    usual_ms = previous.held_ms or 0
     return max(status.overrun_wall_ms, active.began_wall_ms + SLOW_RUN_FACTOR_MAX * usual_ms)
 
 

@@ -21,7 +21,7 @@ def describe_schedule(parsed: CronSim) -> str:
     """Return a phrase like "Every 2 minutes" or "At 22:00 on Monday through Friday"."""
     midnight = parse_expression(" ".join(("0", "0", *parsed.parts[3:]))).explain()
     days = midnight.removeprefix("At 00:00")
-    days = re.sub(r"(?<=[23])([123])th", lambda x: x[1] + _ORDINAL_SUFFIXES[x[1]], days)
+    days = re.sub(r"(?<=[23])([123])th", lambda day: day[1] + _ORDINAL_SUFFIXES[day[1]], days)
     times = _describe_times(*map(sorted, (parsed.hours, parsed.minutes, parsed.seconds)))
     if not re.match(r"at \d", times):
         days = days.removeprefix(" every day")

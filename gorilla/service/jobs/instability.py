@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise, zip_longest
-from typing import Final
+from typing import Final, NamedTuple
 
 from gorilla.domain.outcomes import RunEndStatus
 from gorilla.domain.state.results import JobRun, RunHistory
@@ -20,9 +20,20 @@ STEADY_SUCCESSES: Final = 60
 The failed run of each standby counts, because each is recorded."""
 
 
+class _Streaks(NamedTuple):
+    """A job's latest streaks of equal outcomes, in order; only ``successes`` may be empty."""
+
+    earlier: list[JobRun]
+    between: list[JobRun]
+    failures: list[JobRun]
+    successes: list[JobRun]
+
+
 def may_be_unstable(runs: RunHistory, at_ms: int) -> bool:
     """Return false if, from ``at_ms`` on, only a new run can make the job unstable."""
-    if not (runs.done and runs.undone and runs.undone[-1].wall_ms > at_ms - RELAPSE_MS_MAX):
+    if not runs.done or not runs.undone:
+        return False
+    if runs.undone[-1].wall_ms <= at_ms - RELAPSE_MS_MAX:
         return False
     # The recovery, the relapse, and the settling can each take that long.
     earlier_ms = range(at_ms - 3 * RELAPSE_MS_MAX, runs.done[-1].wall_ms + 1)
@@ -43,21 +54,42 @@ def find_relapse(
 
     """
     outcomes = list(_select_outcomes(ended, active))
-    if outcomes and not is_failing and not _is_success(outcomes[-1]):
-        outcomes.pop()
-    streaks = [list(same) for _, same in groupby(outcomes, _is_success)]
-    successes = streaks.pop() if streaks and _is_success(streaks[-1][0]) else []
-    if len(streaks) < 3:  # noqa: PLR2004
+    if not outcomes:
         return None
-    earlier, between, failures = streaks[-3:]
-    failing_until_ms = successes[0].wall_ms if successes else at_ms
-    is_relapse = not _has_recovered(earlier[-1], between, failures[0].wall_ms)
-    streak_ms = range(between[-1].wall_ms + 1, failing_until_ms + 1)
-    failed_runs = sum(run.wall_ms in streak_ms for run in ended if not _is_success(run))
-    is_long = failing_until_ms - failures[0].wall_ms >= RELAPSE_MS_MAX
-    is_steady = is_long or (len(failures) > 1 and failed_runs >= STEADY_FAILURES)
-    has_settled = is_steady or _has_recovered(failures[-1], successes, at_ms)
-    return failures[-1] if is_relapse and not has_settled else None
+    if not is_failing and not _is_success(outcomes[-1]):
+        outcomes.pop()
+    streaks = _split_streaks(outcomes)
+    if streaks is None:
+        return None
+    earlier, between, failures, successes = streaks
+    if _has_recovered(earlier[-1], between, failures[0].wall_ms):
+        return None  # these are two separate problems
+    if _has_recovered(failures[-1], successes, at_ms) or _has_failed_steadily(
+        ended, streaks, at_ms
+    ):
+        return None
+    return failures[-1]
+
+
+def _split_streaks(outcomes: Sequence[JobRun]) -> _Streaks | None:
+    streaks = [list(streak) for _, streak in groupby(outcomes, _is_success)]
+    if not outcomes or not _is_success(outcomes[-1]):
+        streaks.append([])
+    if len(streaks) < len(_Streaks._fields):
+        return None
+    return _Streaks(*streaks[-len(_Streaks._fields) :])
+
+
+def _has_failed_steadily(ended: Sequence[JobRun], streaks: _Streaks, at_ms: int) -> bool:
+    """Return whether the latest failures have lasted so long that they are a plain failure."""
+    until_ms = streaks.successes[0].wall_ms if streaks.successes else at_ms
+    if until_ms - streaks.failures[0].wall_ms >= RELAPSE_MS_MAX:
+        return True
+    if len(streaks.failures) == 1:
+        return False  # many standbys may have failed at one due time
+    streak_ms = range(streaks.between[-1].wall_ms + 1, until_ms + 1)
+    failed_runs = [run for run in ended if run.wall_ms in streak_ms and not _is_success(run)]
+    return len(failed_runs) >= STEADY_FAILURES
 
 
 def may_have_dropped_relapse(past: RunHistory, status: ScheduleStatus, at_ms: int) -> bool:
@@ -73,9 +105,12 @@ def may_have_dropped_relapse(past: RunHistory, status: ScheduleStatus, at_ms: in
     for _ in range(STEADY_FAILURES):
         steady_ms = after(steady_ms)
     if at_ms >= min(steady_ms, after(last_ms) + RELAPSE_MS_MAX):
-        return False
-    recent = (pair for pair in pairwise(done_ms) if last_ms - pair[1] < RELAPSE_MS_MAX)
-    return any(after(one) < later for one, later in recent)
+        return False  # it would have settled by then
+    for earlier_ms, later_ms in pairwise(done_ms):
+        is_recent = last_ms - later_ms < RELAPSE_MS_MAX
+        if is_recent and after(earlier_ms) < later_ms:
+            return True
+    return False
 
 
 def _has_recovered(failure: JobRun, successes: Sequence[JobRun], at_ms: int) -> bool:
@@ -90,7 +125,8 @@ def _select_outcomes(ended: Sequence[JobRun], active: ActiveRun | None) -> Itera
             continue
         due_ms = run.due_wall_ms
         following = active if later is None else as_active_run("", later)
-        if _is_success(run) or not (following and is_prompt_takeover(run, following)):
+        is_taken_over = following is not None and is_prompt_takeover(run, following)
+        if _is_success(run) or not is_taken_over:
             yield run
 
 

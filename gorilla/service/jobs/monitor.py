@@ -14,8 +14,8 @@ import msgspec
 
 from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.errors import NotServedError
-from gorilla.service.jobs.changes import Period
 from gorilla.service.jobs.clock import LeaderClock
+from gorilla.service.jobs.comparisons import Period
 from gorilla.service.jobs.extensions import read_extensions
 from gorilla.service.jobs.news import News
 from gorilla.service.jobs.notifiers import WatchedPrefixes
@@ -69,7 +69,7 @@ class JobCounts(msgspec.Struct):
         self.paused += status.pause is not None
         self.lost_standby += bool(status.lost_standby)
         self.schedules_differ += status.disagreement is not None
-        self.shared_by_users += any(one.shared for one in status.live_schedules)
+        self.shared_by_users += status.is_shared_by_users
         self.unwatched += bool(status.schedules) and not watched.covers(status.runs.lock)
         self.states[status.state] += 1
         self.scheduled += bool(status.schedules)
@@ -198,7 +198,7 @@ class JobMonitor:
 
         def has_text(status: JobStatus) -> bool:
             texts = (status.runs.lock, to_nfc(status.runs.description))
-            return any(folded in one.casefold() for one in texts)
+            return any(folded in text.casefold() for text in texts)
 
         return await self._read_local_page("", limit, visible_prefixes, has_text, identity)
 
@@ -278,15 +278,15 @@ class JobMonitor:
                 if news.add_job(status, extensions, max(until_ms, stamp_ms)):
                     yield _weigh_view(status, RUNS_PER_JOB_IN_LIST)
                 yield 1
-            yield from news.sort_changes()
+            yield from news.finish()
 
         await self._steps.run_iterator(examine(), identity)
         found = list(islice(chain.from_iterable(news.by_kind.values()), limit))
-        views = await self._build_job_views([one.status for one in found], until_ms, identity)
+        views = await self._build_job_views([change.status for change in found], until_ms, identity)
         totals = {kind: len(changes) for kind, changes in news.by_kind.items() if changes}
         counts = JobCounts(problems=news.problems)
         page = JobPage(views, sum(totals.values()) > limit, counts, until_ms, identity)
-        return ChangePage([one.findings for one in found], page, totals, news.warnings)
+        return ChangePage([change.findings for change in found], page, totals, news.warnings)
 
     async def _build_job_views(
         self, statuses: list[JobStatus], now_ms: int, identity: str
@@ -326,10 +326,7 @@ class JobMonitor:
             runs = table.results.runs.items.get(lock)
             if runs is None:
                 continue
-            is_current = status is not None and status.runs is runs
-            if not (
-                status and is_current and status.since_wall_ms <= now_ms < status.until_wall_ms
-            ):
+            if status is None or status.runs is not runs or not status.is_valid_at(now_ms):
                 status = self._known[lock] = compute_job_status(table, runs, now_ms)
                 work += 1 + _SCAN_COST_PER_STATUS * _weigh_searches(status)
             on_status(status)
@@ -341,7 +338,7 @@ def _find_scope(prefix: str, visible_prefixes: tuple[str, ...] | None) -> tuple[
 
 
 def _weigh_searches(status: JobStatus) -> int:
-    return sum(one.calendar.wall_times.search_cost for one in status.schedules)
+    return sum(schedule.calendar.wall_times.search_cost for schedule in status.schedules)
 
 
 def _weigh_view(status: JobStatus, runs_max: int) -> int:

@@ -64,7 +64,7 @@ def list_disagreements(runs: RunHistory, live: Sequence[LiveSchedule]) -> Iterat
     """Yield each schedule that a crontab's machine has exchanged for another, and others start."""
     for old in live:
         others = [other for other in live if other.calendar_key != old.calendar_key]
-        if not (others and old.starting):
+        if not old.starting:
             continue
         moves = (*list_moves(old.schedule, others), *_list_forgotten_moves(runs, old, others))
         if crontab_moves := tuple(move for move in moves if move.is_crontab):
@@ -81,6 +81,7 @@ def list_moves(old: Schedule, others: Sequence[LiveSchedule]) -> Iterator[Move]:
             leaver = old.find_starter(starter.machine)
             if leaver is None or not leaver.left_wall_ms:
                 continue
+            # If it registers 04:00 and leaves 03:00 seconds later, it has never had both.
             used_until_ms = min(leaver.awaited_after_wall_ms, leaver.left_wall_ms - _INSTALL_MS_MAX)
             if _estimate_taken_ms(other.schedule, starter) > used_until_ms:
                 since_ms = max(leaver.left_wall_ms, appeared_ms(other.schedule))
@@ -91,21 +92,28 @@ def _list_forgotten_moves(
     runs: RunHistory, old: LiveSchedule, others: Sequence[LiveSchedule]
 ) -> Iterator[Move]:
     """Yield the moves that only runs still show, because a schedule forgets who has left it."""
-    schedule = old.schedule
-    if _may_omit_machines(schedule):
+    if _may_omit_machines(old.schedule):
         return
+    last_runs_ms = _find_last_runs_of_forgotten_machines(runs, old.schedule)
+    for other in others:
+        if set(old.starting) <= set(other.starting):
+            continue  # the machine may have had both schedules, as the others do
+        for starter in other.machines:
+            if starter.machine not in last_runs_ms:
+                continue
+            taken_ms = _estimate_taken_ms(other.schedule, starter)
+            if last_runs_ms[starter.machine] < taken_ms < old.schedule.last_due_wall_ms:
+                yield Move(starter.machine, other.schedule, taken_ms, starter.is_crontab)
+
+
+def _find_last_runs_of_forgotten_machines(runs: RunHistory, schedule: Schedule) -> dict[str, int]:
+    """Return the latest due time that each machine has run, if the schedule no longer lists it."""
     last_runs_ms: dict[str, int] = {}
     for run in list_ended_runs(runs):
         machine = run.known_machine
         if schedule.find_starter(machine) is None and belongs_to_schedule(schedule, run):
             last_runs_ms[machine] = max(run.due_wall_ms, last_runs_ms.get(machine, 0))
-    for other in others:
-        if set(old.starting) <= set(other.starting):
-            continue  # the machine may have had both schedules, as the others do
-        for starter in other.machines:
-            taken_ms = _estimate_taken_ms(other.schedule, starter)
-            if last_runs_ms.get(starter.machine, taken_ms) < taken_ms < schedule.last_due_wall_ms:
-                yield Move(starter.machine, other.schedule, taken_ms, starter.is_crontab)
+    return last_runs_ms
 
 
 def _may_omit_machines(schedule: Schedule) -> bool:
@@ -115,11 +123,14 @@ def _may_omit_machines(schedule: Schedule) -> bool:
 
 def _estimate_taken_ms(schedule: Schedule, starter: Starter) -> int:
     """Return when a machine took a schedule; of a latecomer, only the next due time is known."""
-    is_registered_again = starter.has_started and not any(
-        user.started_wall_ms for user in starter.users
-    )
-    is_latecomer = starter.first_due_wall_ms > schedule.first_due_wall_ms
-    times_ms = [starter.first_due_wall_ms if is_latecomer else appeared_ms(schedule)]
-    if is_registered_again:
-        times_ms += [user.awaited_after_wall_ms for user in starter.users]
-    return max(times_ms)
+    taken_ms = appeared_ms(schedule)
+    if starter.first_due_wall_ms > schedule.first_due_wall_ms:
+        taken_ms = starter.first_due_wall_ms
+    if _has_registered_again(starter):
+        return max([taken_ms, *(user.awaited_after_wall_ms for user in starter.users)])
+    return taken_ms
+
+
+def _has_registered_again(starter: Starter) -> bool:
+    """Return whether a machine has left a schedule and come back, as when an edit is undone."""
+    return starter.has_started and not any(user.started_wall_ms for user in starter.users)

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from gorilla.service.jobs.absences import KnownAbsences
-from gorilla.service.jobs.changes import Comparison, Period, may_have_changed
+from gorilla.service.jobs.changes import list_changes, may_have_changed
+from gorilla.service.jobs.comparisons import Comparison, Period
 from gorilla.service.jobs.extensions import Extensions
 from gorilla.service.jobs.problems import Finding, Kind, has_problem
 from gorilla.service.jobs.standbys import Absence
@@ -18,73 +19,106 @@ class JobChange(NamedTuple):
     status: JobStatus
     findings: list[Finding]
 
+    @property
+    def kind(self) -> Kind:
+        return self.findings[0].kind
 
-class _Examined(NamedTuple):
-    """A job's changes, and its warnings at both ends of the period."""
+    @property
+    def machines(self) -> set[str]:
+        """The machines that are missing or back, according to the first finding."""
+        return {absence.machine for absence in self.findings[0].absences}
 
-    status: JobStatus
+
+class _ExaminedJob(NamedTuple):
+    """What a job shows by itself, before the other jobs of its machines are considered.
+
+    Attributes:
+        after: Its status at the period's end.
+        earlier_absences: The machines that it missed at the period's start.
+
+    """
+
+    present: JobStatus
+    after: JobStatus
     is_problem: bool
-    findings: list[Finding]
+    changes: list[Finding]
     earlier_absences: tuple[Absence, ...]
-    absences: tuple[Absence, ...]
-    has_other_warning: bool
 
 
 class News:
-    """The changes in one period.
+    """The changes in one period. Add each job, and then run :meth:`finish` for the attributes.
 
     Attributes:
         problems: The number of jobs with a problem or a warning, whether changed or not.
         warnings: How many of those have only a warning.
-        by_kind: The changes. :meth:`sort_changes` fills in all three attributes.
+        by_kind: The changes, by the kind of their first finding.
 
     """
 
     def __init__(self, period: Period, successes_max: int) -> None:
         self._period, self._successes_max = period, successes_max
-        self._jobs: list[_Examined] = []
-        self._machines: set[str] = set()
+        self._jobs: list[_ExaminedJob] = []
+        self._missing_machines: set[str] = set()
+        self._named_machines: dict[Kind, set[str]] = {kind: set() for kind in Kind}
         self.problems = self.warnings = 0
         self.by_kind: dict[Kind, list[JobChange]] = {kind: [] for kind in Kind}
 
-    def add_job(self, status: JobStatus, extensions: Extensions | None, now_ms: int) -> bool:
+    def add_job(self, present: JobStatus, extensions: Extensions | None, now_ms: int) -> bool:
         """Examine a job; return whether that took calendar work."""
         until_ms = self._period.until_ms
-        is_problem = has_problem(hide_open_failure(status, until_ms, now_ms), until_ms)
-        is_compared = may_have_changed(status, self._period)
-        after, findings, earlier = status, [], status.absences
-        if is_compared:
-            comparison = Comparison(status, extensions, self._period, now_ms, self._successes_max)
-            findings = comparison.list_changes()
-            after, earlier = comparison.after, comparison.earlier_absences
-        absences = after.absences
-        self._jobs.append(
-            _Examined(status, is_problem, findings, earlier, absences, after.has_other_warning)
-        )
-        self._machines.update(absence.machine for absence in (*earlier, *absences))
-        return is_compared
+        is_problem = has_problem(hide_open_failure(present, until_ms, now_ms), until_ms)
+        if not may_have_changed(present, self._period):
+            self._add(_ExaminedJob(present, present, is_problem, [], present.absences))
+            return False
+        comparison = Comparison(present, extensions, self._period, now_ms, self._successes_max)
+        changes, earlier_absences = list_changes(comparison), comparison.earlier_absences
+        self._add(_ExaminedJob(present, comparison.after, is_problem, changes, earlier_absences))
+        return True
 
-    def sort_changes(self) -> Iterator[int]:
-        """Drop what was reported about a machine, count, and fill ``by_kind``; yield the costs."""
-        known = KnownAbsences(self._machines, self._period)
-        for job in self._jobs if self._machines else ():
-            known.add_job(job.status, job.earlier_absences)
-            yield 1 + len(job.status.runs.done) // 10
-        named: set[tuple[Kind, str]] = set()
-        repeats: list[JobChange] = []
+    def _add(self, job: _ExaminedJob) -> None:
+        self._jobs.append(job)
+        for absence in (*job.earlier_absences, *job.after.absences):
+            self._missing_machines.add(absence.machine)
+
+    def finish(self) -> Iterator[int]:
+        """Count the jobs, and sort the changes with each machine once; yield the costs."""
+        known = KnownAbsences(self._missing_machines, self._period)
+        if self._missing_machines:
+            for job in self._jobs:
+                known.add_job(job.present, job.earlier_absences)
+                yield 1 + len(job.present.runs.done) // 10
+        repeats = []
         for job in self._jobs:
-            status = job.status
-            is_missing = any(not known.is_excused(status, absence) for absence in job.absences)
-            has_warning = is_missing or job.has_other_warning
-            self.problems += job.is_problem or has_warning
-            self.warnings += has_warning and not job.is_problem
-            if findings := known.revise(status, job.findings, job.absences):
-                kind = findings[0].kind
-                machines = {(kind, one.machine) for one in findings[0].absences}
-                # A limit must not cut off one machine behind the many jobs of another.
-                is_repeat = machines and machines <= named
-                (repeats if is_repeat else self.by_kind[kind]).append(JobChange(status, findings))
-                named |= machines
-            yield 1 + len(job.absences) * len(status.runs.done) // 10
+            self._count(job, known)
+            absences = job.after.absences
+            if findings := known.revise(job.present, job.changes, absences):
+                change = JobChange(job.present, findings)
+                if self._repeats_machines(change):
+                    repeats.append(change)
+                else:
+                    self._file(change)
+            yield 1 + len(absences) * len(job.present.runs.done) // 10
+        # Then a limit of ten changes doesn't cut off web-2 behind twenty jobs that miss web-1.
         for change in repeats:
-            self.by_kind[change.findings[0].kind].append(change)
+            self._file(change)
+
+    def _repeats_machines(self, change: JobChange) -> bool:
+        """Return whether a change is only about machines that a change of its kind has named."""
+        return bool(change.machines) and change.machines <= self._named_machines[change.kind]
+
+    def _file(self, change: JobChange) -> None:
+        self.by_kind[change.kind].append(change)
+        self._named_machines[change.kind] |= change.machines
+
+    def _count(self, job: _ExaminedJob, known: KnownAbsences) -> None:
+        if job.is_problem:
+            self.problems += 1
+        elif _has_warning(job, known):
+            self.problems += 1
+            self.warnings += 1
+
+
+def _has_warning(job: _ExaminedJob, known: KnownAbsences) -> bool:
+    if job.after.has_other_warning:
+        return True
+    return not all(known.is_tolerated(job.present, absence) for absence in job.after.absences)

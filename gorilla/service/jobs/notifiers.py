@@ -24,12 +24,10 @@ class WatchedPrefixes:
         """Collect the prefixes whose notifiers have saved a checkpoint lately; yield the costs."""
         checkpoints, found = list(table.results.checkpoints.items.values()), set()
         for start in range(0, len(checkpoints), _CHECKPOINTS_PER_COST):
-            for one in checkpoints[start : start + _CHECKPOINTS_PER_COST]:
-                if (
-                    NOTIFIER_LOCK_MARK in one.lock
-                    and one.wall_ms > now_ms - NOTIFIER_SILENCE_MS_MAX
-                ):
-                    found.add(one.lock.rpartition(NOTIFIER_LOCK_MARK)[0])
+            for checkpoint in checkpoints[start : start + _CHECKPOINTS_PER_COST]:
+                prefix, mark, _ = checkpoint.lock.rpartition(NOTIFIER_LOCK_MARK)
+                if mark and checkpoint.wall_ms > now_ms - NOTIFIER_SILENCE_MS_MAX:
+                    found.add(prefix)
             yield 1
         for prefix in sorted(found):
             if not self.covers(prefix):

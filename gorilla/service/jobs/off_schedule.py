@@ -31,44 +31,60 @@ _START_DELAY_MS_MAX: Final = 60_000
 """Time zones differ by multiples of the step, and a job may need this long to start."""
 
 
-class Disagreement(NamedTuple):
+class OffSchedule(NamedTuple):
     """The likely cause of a job's starts off schedule, and when it is over unless they go on."""
 
     cause: str
     until_wall_ms: int
 
 
-def find_disagreement(
+def find_off_schedule_pattern(
     calendar: CronSchedule, starts_ms: Sequence[int], now_ms: int
-) -> Disagreement | None:
-    """Return the disagreement that a schedule's recorded starts show at ``now_ms``, or None."""
+) -> OffSchedule | None:
+    """Return the problem that a schedule's recorded starts show at ``now_ms``, or None."""
     # Later ones were recorded by a leader with a wrong clock.
-    starts_ms = sorted(one for one in starts_ms if one <= now_ms + _HOUR_MS)
+    starts_ms = sorted(start_ms for start_ms in starts_ms if start_ms <= now_ms + _HOUR_MS)
     found, until_ms = None, now_ms
     for pattern in _find_patterns(calendar, starts_ms):
-        # With a random delay, starts that are days apart may have the same time by chance.
-        spanned = [one for one in starts_ms if pattern[0] <= one <= pattern[-1]]
-        silence_ms = _cycle_ms(calendar) + 2 * max(_gaps_ms(spanned))
-        end_ms = pattern[-1] + silence_ms
-        for start_ms in starts_ms:
-            if start_ms < end_ms:
-                end_ms = max(end_ms, start_ms + silence_ms)
+        end_ms = _find_pattern_end_ms(calendar, pattern, starts_ms)
         if end_ms > until_ms:
             found, until_ms = pattern, end_ms
-    return None if found is None else Disagreement(_describe(calendar, found), until_ms)
+    return None if found is None else OffSchedule(_describe(calendar, found), until_ms)
+
+
+def _find_pattern_end_ms(
+    calendar: CronSchedule, pattern: Sequence[int], starts_ms: Sequence[int]
+) -> int:
+    """Return when the starts that follow a pattern have ceased for long enough."""
+    # With a random delay, starts that are days apart may have the same time by chance.
+    spanned = [start_ms for start_ms in starts_ms if pattern[0] <= start_ms <= pattern[-1]]
+    silence_ms = _cycle_ms(calendar) + 2 * max(_gaps_ms(spanned))
+    end_ms = pattern[-1] + silence_ms
+    for start_ms in starts_ms:
+        if start_ms < end_ms:
+            end_ms = max(end_ms, start_ms + silence_ms)
+    return end_ms
 
 
 def _find_patterns(calendar: CronSchedule, starts_ms: Sequence[int]) -> Iterator[Sequence[int]]:
-    for place, last_ms in enumerate(starts_ms, 1):
-        pattern = starts_ms[max(0, place - EVEN_STARTS_MIN) : place]
-        if len(pattern) < EVEN_STARTS_MIN or not _are_evenly_spaced(calendar, pattern):
-            same = [x for x in starts_ms[:place] if _is_same_time_of_day(calendar, x, last_ms)]
-            pattern = same[-SAME_TIME_STARTS_MIN:]
+    for count, last_ms in enumerate(starts_ms, 1):
+        pattern = _choose_regular_starts(calendar, starts_ms[:count])
+        if len(pattern) < SAME_TIME_STARTS_MIN:
+            continue
         # Machines that reboot now and then are no scheduler, even if it looks regular.
-        if len(pattern) >= SAME_TIME_STARTS_MIN and max(_gaps_ms(pattern)) <= _DAY_MS + max(
-            _WEEK_MS, calendar.after(last_ms) - calendar.at_or_before(last_ms)
-        ):
+        interval_ms = calendar.after(last_ms) - calendar.at_or_before(last_ms)
+        if max(_gaps_ms(pattern)) <= _DAY_MS + max(_WEEK_MS, interval_ms):
             yield pattern
+
+
+def _choose_regular_starts(calendar: CronSchedule, starts_ms: Sequence[int]) -> Sequence[int]:
+    """Return the latest starts if they are evenly spaced, or else those at the last one's time."""
+    latest_ms = starts_ms[-EVEN_STARTS_MIN:]
+    if len(latest_ms) == EVEN_STARTS_MIN and _are_evenly_spaced(calendar, latest_ms):
+        return latest_ms
+    last_ms = starts_ms[-1]
+    same = [start_ms for start_ms in starts_ms if _is_same_time_of_day(calendar, start_ms, last_ms)]
+    return same[-SAME_TIME_STARTS_MIN:]
 
 
 def _are_evenly_spaced(calendar: CronSchedule, starts_ms: Sequence[int]) -> bool:
@@ -81,11 +97,12 @@ def _are_evenly_spaced(calendar: CronSchedule, starts_ms: Sequence[int]) -> bool
     return _are_alike(gaps_ms) or (min(gaps_ms) in steps_ms and _are_alike(steps_ms))
 
 
-def _is_same_time_of_day(calendar: CronSchedule, one_ms: int, other_ms: int) -> bool:
+def _is_same_time_of_day(calendar: CronSchedule, earlier_ms: int, later_ms: int) -> bool:
     """Compare by UTC, and by the schedule's zone, whose summer time the scheduler may follow."""
-    one, other = (datetime.fromtimestamp(x // 1_000, calendar.zone) for x in (one_ms, other_ms))
-    lengths_ms = (other_ms - one_ms, (other - one) // timedelta(milliseconds=1))
-    return any(_is_near_multiple(length_ms, _DAY_MS) for length_ms in lengths_ms)
+    earlier = datetime.fromtimestamp(earlier_ms // 1_000, calendar.zone)
+    later = datetime.fromtimestamp(later_ms // 1_000, calendar.zone)
+    local_ms = (later - earlier) // timedelta(milliseconds=1)
+    return _is_near_multiple(later_ms - earlier_ms, _DAY_MS) or _is_near_multiple(local_ms, _DAY_MS)
 
 
 def _gaps_ms(times_ms: Sequence[int]) -> list[int]:
@@ -95,7 +112,7 @@ def _gaps_ms(times_ms: Sequence[int]) -> list[int]:
 def _are_alike(lengths_ms: Sequence[int]) -> bool:
     mean_ms = sum(lengths_ms) / len(lengths_ms)
     tolerance_ms = min(_HOUR_MS, EVEN_TOLERANCE_FRACTION * mean_ms)
-    return all(abs(one - mean_ms) <= tolerance_ms for one in lengths_ms)
+    return all(abs(length_ms - mean_ms) <= tolerance_ms for length_ms in lengths_ms)
 
 
 def _is_near_multiple(ms: int, step_ms: int, tolerance_ms: int = SAME_TIME_TOLERANCE_MS) -> bool:
@@ -105,13 +122,15 @@ def _is_near_multiple(ms: int, step_ms: int, tolerance_ms: int = SAME_TIME_TOLER
 def _cycle_ms(calendar: CronSchedule) -> int:
     """Return how long a scheduler may seem to agree: it may start Monday's job every day."""
     hour, *days = calendar.expression.split()[-4:]
-    return _WEEK_MS if set(days) != {"*"} else _HOUR_MS if hour == "*" else _DAY_MS
+    if set(days) != {"*"}:
+        return _WEEK_MS
+    return _HOUR_MS if hour == "*" else _DAY_MS
 
 
 def _describe(calendar: CronSchedule, starts_ms: Sequence[int]) -> str:
     last_ms = starts_ms[-1]
-    due_times = [calendar.at_or_before(one) for one in starts_ms]
-    next_times = [calendar.after(one) for one in starts_ms]
+    due_times = [calendar.at_or_before(start_ms) for start_ms in starts_ms]
+    next_times = [calendar.after(start_ms) for start_ms in starts_ms]
     if last_ms - due_times[-1] < min(_START_DELAY_MS_MAX, (next_times[-1] - due_times[-1]) // 4):
         return f"a machine starts it on time, but gives another time zone than {calendar.zone.key}"
     if due_times[1:] == next_times[:-1]:  # one start between each two due times

@@ -17,7 +17,13 @@ from gorilla.service.jobs.causes import (
 from gorilla.service.jobs.extensions import Extensions
 from gorilla.service.jobs.instability import find_relapse, may_be_unstable
 from gorilla.service.jobs.moves import Move
-from gorilla.service.jobs.records import MissedRun, RunListEntry, list_failures, parse_expression_of
+from gorilla.service.jobs.records import (
+    ActiveRun,
+    MissedRun,
+    RunListEntry,
+    list_failures,
+    parse_expression_of,
+)
 from gorilla.service.jobs.rules import has_overrun
 from gorilla.service.jobs.standbys import Absence
 from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
@@ -98,7 +104,7 @@ def list_findings(
 
     """
     unstable = list(_list_instabilities(job, at_ms))
-    expressions = {one.expression for one in unstable}
+    expressions = {finding.expression for finding in unstable}
     found = [
         *_list_misses(job, expressions, at_ms),
         *_list_failures(job, expressions),
@@ -108,7 +114,7 @@ def list_findings(
         *_list_disagreement(job),
         *_list_warnings(job),
     ]
-    return sorted(found, key=lambda one: one.rank)
+    return sorted(found, key=lambda finding: finding.rank)
 
 
 def has_problem(job: JobStatus, at_ms: int) -> bool:
@@ -121,79 +127,100 @@ def name_broken_topic(expression: str) -> Hashable:
 
 
 def _list_misses(job: JobStatus, unstable: set[str], at_ms: int) -> Iterator[Finding]:
-    for one in job.live_schedules:
-        if one.state is JobState.MISSED and not _is_miss_explained(job, one, at_ms):
-            expression, due_ms = one.schedule.expression, one.due_wall_ms
-            is_part_of_failure = one.is_failing and expression not in unstable
-            topics = frozenset(() if is_part_of_failure else [name_broken_topic(expression)])
-            run = MissedRun(one.calendar.label(due_ms), due_ms)
-            yield Finding(Kind.MISSED, find_miss_cause(job, one, at_ms), one, run, topics)
+    for status in job.live_schedules:
+        if status.state is not JobState.MISSED or _is_miss_explained(job, status, at_ms):
+            continue
+        expression, due_ms = status.schedule.expression, status.due_wall_ms
+        topics = frozenset([name_broken_topic(expression)])
+        if status.is_failing and expression not in unstable:
+            topics = frozenset()  # the failure has that topic, and is the one to be reported
+        run = MissedRun(status.calendar.label(due_ms), due_ms)
+        yield Finding(Kind.MISSED, find_miss_cause(job, status, at_ms), status, run, topics)
 
 
 def _is_miss_explained(job: JobStatus, missed: ScheduleStatus, at_ms: int) -> bool:
     """Return whether another problem has caused a miss: a late scheduler, or a run that went on."""
     if missed.is_awaiting_late_start:
         return True
-    if job.active and any(one.overrun_wall_ms <= at_ms for one in job.schedules):
+    if job.active and any(status.overrun_wall_ms <= at_ms for status in job.schedules):
         return missed.is_running or job.active.began_wall_ms < missed.missed_wall_ms
     failure, calendar = missed.failure, missed.calendar
     if failure is None or not has_overrun(calendar, failure):
         return False
+    # A run that hung from 03:00 and was killed at 07:10 explains the misses until 08:00 is missed.
     next_ms = calendar.after(failure.wall_ms)
     return at_ms < next_ms + calendar.grace_ms(next_ms, missed.schedule.grace_ms)
 
 
 def _list_failures(job: JobStatus, unstable: set[str]) -> Iterator[Finding]:
-    for one, run in _list_series(job):
-        if run is None:
-            continue
-        expression = _expression_of(one)
-        topics = set() if expression in unstable else {name_broken_topic(expression)}
-        if one is not None and has_overrun(one.calendar, run):
-            # It is no news if the next run overruns too, but it is if this one lost its lease.
-            topics |= set() if expression in unstable else {(Kind.OVERRUN, expression)}
-            if run.end is RunEndStatus.LOST:
-                topics |= {(x, run.known_machine) for x in (Cause.LOST, Cause.SILENT_MACHINE)}
-        yield Finding(Kind.FAILED, find_failure_cause(run), one, run, frozenset(topics))
+    for status, failure in _list_series(job):
+        if failure is not None:
+            is_unstable = _expression_of(status) in unstable
+            topics = _collect_failure_topics(status, failure, is_unstable=is_unstable)
+            yield Finding(Kind.FAILED, find_failure_cause(failure), status, failure, topics)
+
+
+def _collect_failure_topics(
+    status: ScheduleStatus | None, failure: JobRun, *, is_unstable: bool
+) -> frozenset[Hashable]:
+    expression = _expression_of(status)
+    was_overrun = status is not None and has_overrun(status.calendar, failure)
+    topics: set[Hashable] = set()
+    if not is_unstable:
+        topics.add(name_broken_topic(expression))
+        if was_overrun:
+            topics.add((Kind.OVERRUN, expression))  # it is no news if the next run overruns too
+    if was_overrun and failure.end is RunEndStatus.LOST:
+        # How an overrun has ended is news even for a job that was failing already.
+        topics.add((Cause.LOST, failure.known_machine))
+        topics.add((Cause.SILENT_MACHINE, failure.known_machine))
+    return frozenset(topics)
 
 
 def _list_instabilities(job: JobStatus, at_ms: int) -> Iterator[Finding]:
     if not may_be_unstable(job.runs, at_ms):
         return
     ended = sorted((*job.runs.done, *list_failures(job.runs)), key=lambda run: run.fencing_token)
-    for one, failure in _list_series(job):
-        expression = _expression_of(one)
+    for status, failure in _list_series(job):
+        expression = _expression_of(status)
         own = [run for run in ended if parse_expression_of(run) == expression]
         if run := find_relapse(own, job.active, at_ms, is_failing=failure is not None):
             topics = frozenset([(Cause.UNSTABLE, expression)])
-            yield Finding(Kind.FAILED, Cause.UNSTABLE, one, run, topics)
+            yield Finding(Kind.FAILED, Cause.UNSTABLE, status, run, topics)
 
 
 def _list_overruns(
     job: JobStatus, extensions: Extensions | None, at_ms: int, *, is_present: bool
 ) -> Iterator[Finding]:
     active = job.active
-    if not (active and extensions and extensions.fencing_token == active.fencing_token):
+    if not _are_extensions_of(active, extensions):
         extensions = None
-    for one in job.schedules:
-        if not one.is_overrun or (one.replaced_by and not one.is_running):
+    for status in job.schedules:
+        if not status.has_relevant_overrun:
             continue
-        cause = find_overrun_cause(one, active, extensions, at_ms, is_present=is_present)
-        topics: set[Hashable] = {(Kind.OVERRUN, one.schedule.expression)}
-        if active and cause in {Cause.HANGING, Cause.SILENT_MACHINE}:
+        cause = find_overrun_cause(status, active, extensions, at_ms, is_present=is_present)
+        topics: set[Hashable] = {(Kind.OVERRUN, status.schedule.expression)}
+        if cause in {Cause.HANGING, Cause.SILENT_MACHINE}:
+            assert active is not None
             topics.add((cause, active.machine))
-        run = one.slow if cause is Cause.SLOW else active
-        yield Finding(Kind.OVERRUN, cause, one, run, frozenset(topics))
+        run = status.slow if cause is Cause.SLOW else active
+        yield Finding(Kind.OVERRUN, cause, status, run, frozenset(topics))
+
+
+def _are_extensions_of(active: ActiveRun | None, extensions: Extensions | None) -> bool:
+    """The extensions are those of the present run, but ``active`` may be an earlier one."""
+    if active is None or extensions is None:
+        return False
+    return extensions.fencing_token == active.fencing_token
 
 
 def _list_flags(job: JobStatus) -> Iterator[Finding]:
-    for one in job.live_schedules:
-        for kind, text in (
-            (Kind.OFF_SCHEDULE, one.off_schedule),
-            (Kind.FUTURE_RUN, one.future_run),
-        ):
+    for status in job.live_schedules:
+        flags = {Kind.OFF_SCHEDULE: status.off_schedule, Kind.FUTURE_RUN: status.future_run}
+        for kind, text in flags.items():
             if text:
-                yield Finding(kind, None, one, topics=frozenset([(kind, one.schedule.expression)]))
+                topics = frozenset([(kind, status.schedule.expression)])
+                yield Finding(kind, None, status, topics=topics)
 
 
 def _list_disagreement(job: JobStatus) -> Iterator[Finding]:
@@ -207,19 +234,20 @@ def _list_disagreement(job: JobStatus) -> Iterator[Finding]:
 
 
 def _list_warnings(job: JobStatus) -> Iterator[Finding]:
-    for one in job.live_schedules:
+    for status in job.live_schedules:
         # A machine is named with the schedule that has missed it first.
-        if absences := tuple(x for x in one.absences if x in job.absences):
-            topics = frozenset((Kind.LOST_STANDBY, x.machine) for x in absences)
-            yield Finding(Kind.LOST_STANDBY, None, one, topics=topics, absences=absences)
-        if one.shared:
-            users = frozenset((x.machine, x.sharing_users) for x in one.shared)
-            yield Finding(Kind.SHARED_BY_USERS, None, one, topics=users)
+        absences = tuple(absence for absence in status.absences if absence in job.absences)
+        if absences:
+            topics = frozenset((Kind.LOST_STANDBY, absence.machine) for absence in absences)
+            yield Finding(Kind.LOST_STANDBY, None, status, topics=topics, absences=absences)
+        if status.shared:
+            users = frozenset((starter.machine, starter.sharing_users) for starter in status.shared)
+            yield Finding(Kind.SHARED_BY_USERS, None, status, topics=users)
 
 
 def _list_series(job: JobStatus) -> list[tuple[ScheduleStatus | None, JobRun | None]]:
     """Return each live schedule, and None for all other runs, with the failure that it has."""
-    return [*((one, one.failure) for one in job.live_schedules), (None, job.other_failure)]
+    return [*((status, status.failure) for status in job.live_schedules), (None, job.other_failure)]
 
 
 def _expression_of(status: ScheduleStatus | None) -> str:

@@ -32,7 +32,14 @@ RunListEntry = JobRun | ActiveRun | MissedRun
 
 def list_ended_runs(runs: RunHistory) -> tuple[JobRun, ...]:
     """Return the ended runs; the last may be there twice."""
-    return (*runs.done, *runs.undone, *([runs.last] if runs.last else []))
+    if runs.last is None:
+        return (*runs.done, *runs.undone)
+    return (*runs.done, *runs.undone, runs.last)
+
+
+def list_latest_runs(runs: RunHistory) -> list[JobRun]:
+    """Return the latest success, the latest run without success, and the last run."""
+    return [run for run in (*runs.done[-1:], *runs.undone[-1:], runs.last) if run is not None]
 
 
 def list_failures(runs: RunHistory) -> list[JobRun]:
@@ -43,8 +50,10 @@ def list_failures(runs: RunHistory) -> list[JobRun]:
 
 
 def _was_last_attempt(runs: RunHistory, run: JobRun) -> bool:
-    own = (one for one in (*runs.schedules, *runs.ended) if belongs_to_schedule(one, run))
-    return any(0 < one.attempts <= (run.attempts or 0) for one in own)
+    for schedule in (*runs.schedules, *runs.ended):
+        if belongs_to_schedule(schedule, run):
+            return 0 < schedule.attempts <= (run.attempts or 0)
+    return False
 
 
 def as_active_run(lock: str, run: JobRun) -> ActiveRun:

@@ -18,7 +18,7 @@ from gorilla.domain.state.results import (
     Schedule,
 )
 from gorilla.service.jobs.calendar import DEFAULT_GRACE_MS, CronSchedule, get_calendar
-from gorilla.service.jobs.off_schedule import Disagreement, find_disagreement
+from gorilla.service.jobs.off_schedule import OffSchedule, find_off_schedule_pattern
 from gorilla.service.jobs.records import (
     ActiveRun,
     appeared_ms,
@@ -53,7 +53,7 @@ class ScheduleRuns:
         self.active = active if active and belongs_to_schedule(schedule, active.work) else None
         self.done_labels = {run.label for run in runs.done}
         failures = (run for run in list_failures(runs) if not _predates(schedule, run))
-        ended = [x for x in (*runs.done, *failures) if belongs_to_schedule(schedule, x)]
+        ended = [run for run in (*runs.done, *failures) if belongs_to_schedule(schedule, run)]
         self.own: list[JobRun | RunInProgress] = [*ended]
         if self.active is not None:
             self.own.append(self.active.work)
@@ -122,11 +122,11 @@ def find_overrun_ms(seen: ScheduleRuns) -> int:
     return _next_due_without_run(seen.calendar, from_ms, {active.work.label})
 
 
-def find_off_schedule(seen: ScheduleRuns) -> Disagreement | None:
+def find_off_schedule(seen: ScheduleRuns) -> OffSchedule | None:
     """Off schedule: starts far from their due times form a pattern, and no new schedule follows."""
     if seen.runs.successors_of(seen.schedule):
         return None
-    return find_disagreement(seen.calendar, seen.schedule.off_starts_wall_ms, seen.now_ms)
+    return find_off_schedule_pattern(seen.calendar, seen.schedule.off_starts_wall_ms, seen.now_ms)
 
 
 def find_late_deadline_ms(seen: ScheduleRuns, deadline: Deadline) -> int:
@@ -151,8 +151,9 @@ def has_overrun(calendar: CronSchedule, run: JobRun) -> bool:
 
 def find_future_run(seen: ScheduleRuns) -> FutureRun:
     """Future run: a run's due time is yet to come, or the latest success ended before its own."""
-    if run := min((x for x in seen.own if not seen.is_due(x)), key=_due_time, default=None):
-        return FutureRun(run.label, run.due_wall_ms - CLOCK_TOLERANCE_MS)
+    if future_runs := [run for run in seen.own if not seen.is_due(run)]:
+        first = min(future_runs, key=_due_time)
+        return FutureRun(first.label, first.due_wall_ms - CLOCK_TOLERANCE_MS)
     # Otherwise a clock that is minutes ahead would be a problem only at times.
     success = seen.success
     if success and success.due_wall_ms > success.wall_ms + CLOCK_TOLERANCE_MS:

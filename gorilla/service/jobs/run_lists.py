@@ -1,8 +1,7 @@
 """Lists a job's latest runs, together with the due times that had none."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import islice
 
 from gorilla.domain.state.results import JobPause, JobRun, RunHistory
 from gorilla.service.jobs.records import MissedRun, RunListEntry, belongs_to_schedule
@@ -16,21 +15,20 @@ def recent_runs(status: JobStatus, now_ms: int, limit: int, labels_kept: int) ->
     ended = {run.fencing_token: run for run in (*runs.done, *runs.undone, runs.last) if run}
     labels = {run.label for run in ended.values()} | {active.work.label if active else ""}
     is_full = len(runs.done) >= labels_kept
-    sources: list[Iterator[RunListEntry] | list[RunListEntry]] = [
-        sorted(ended.values(), key=_run_sort_key, reverse=True),
-        *(
-            _iter_overdue_runs(
-                one,
-                _successes_retained_since_ms(one, runs, is_full=is_full),
-                now_ms,
-                runs.pauses,
-            )
-            for one in status.live_schedules
-        ),
+    sources: list[Iterable[RunListEntry]] = [
+        sorted(ended.values(), key=_run_sort_key, reverse=True)
     ]
-    entries = merge(*sources, key=_run_sort_key, reverse=True)
-    shown = (one for one in entries if not (isinstance(one, MissedRun) and one.label in labels))
-    return [*([active] if active else []), *islice(shown, limit - bool(active))]
+    for schedule in status.live_schedules:
+        from_ms = _successes_retained_since_ms(schedule, runs, is_full=is_full)
+        sources.append(_iter_overdue_runs(schedule, from_ms, now_ms, runs.pauses))
+    shown: list[RunListEntry] = [] if active is None else [active]
+    for entry in merge(*sources, key=_run_sort_key, reverse=True):
+        if isinstance(entry, MissedRun) and entry.label in labels:
+            continue
+        shown.append(entry)
+        if len(shown) >= limit:
+            break
+    return shown
 
 
 def _run_sort_key(entry: RunListEntry) -> tuple[int, int]:

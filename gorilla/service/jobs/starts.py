@@ -52,11 +52,11 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
     def stored_spellings(self, runs: RunHistory | None) -> list[str]:
         """Return the job's expressions that have this calendar, the latest started first."""
         key = get_calendar(self.expression, self.zone).key
+        if runs is None:
+            return []
         # An ended schedule's labels stay, so its spelling is still needed to find them.
-        stored = (
-            one.expression for one in reversed((*runs.ended, *runs.schedules) if runs else ())
-        )
-        return [one for one in stored if get_calendar(one, "UTC").key == key]
+        stored = [schedule.expression for schedule in reversed((*runs.ended, *runs.schedules))]
+        return [expression for expression in stored if get_calendar(expression, "UTC").key == key]
 
     def resolve(self, now_wall_ms: int, runs: RunHistory | None = None) -> tuple[str, DueTime]:
         """Return the label and the due time that this start belongs to.
@@ -71,10 +71,13 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
         if (ahead_ms := started_ms - now_wall_ms) > START_AHEAD_MS_MAX:
             raise ScheduleError("startedAt", _describe_start_ahead(ahead_ms, now_wall_ms))
         spellings = self.stored_spellings(runs) or [self.expression]
-        found = [self._find_due_time(get_calendar(x, self.zone), started_ms) for x in spellings]
+        calendars = [get_calendar(spelling, self.zone) for spelling in spellings]
+        found = [self._find_due_time(calendar, started_ms) for calendar in calendars]
         # Nodes of 0.4.0 store each spelling, and any of them may have the run.
-        done = (one for one in found if runs and runs.find_successful_run(one[0]))
-        return next(done, found[0])
+        for label, due in found:
+            if runs is not None and runs.find_successful_run(label):
+                return label, due
+        return found[0]
 
     def _find_due_time(self, calendar: CronSchedule, started_ms: int) -> tuple[str, DueTime]:
         due_ms = calendar.at_or_before(started_ms)
@@ -105,16 +108,12 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
     ) -> StartTerms | None:
         """Return how the table is to treat this start; None for the default."""
         calendar = get_calendar(due.expression, due.zone)
-        is_retry = runs is not None and (
-            any(run.label == label and run.end in FAILED_RUN_ENDS for run in runs.undone)
-            and not runs.find_successful_run(label)
-        )
+        is_deliberate = self.is_explicit or _is_retry(runs, label)
         # Released clients don't say that a start time is explicit, but an old one probably is.
         is_recent = now_wall_ms - due.started_wall_ms <= START_AHEAD_MS_MAX
+        is_far = self._is_far_from_due_time(calendar, due, runs)
         terms = StartTerms(
-            is_off_schedule=self._is_far_from_due_time(calendar, due, runs)
-            and is_recent
-            and not (self.is_explicit or is_retry),
+            is_off_schedule=is_far and is_recent and not is_deliberate,
             overdue_wall_ms=calendar.after(due.wall_ms) if self.skips_overdue else 0,
             attempts=self.attempts,
         )
@@ -123,15 +122,13 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
     def _is_far_from_due_time(
         self, calendar: CronSchedule, due: DueTime, runs: RunHistory | None
     ) -> bool:
+        if due.started_wall_ms - due.wall_ms >= calendar.grace_ms(due.wall_ms, due.grace_ms):
+            return True
         # A long grace allows for a late machine, not for one that has done the work starting again.
         run = runs.find_successful_run(calendar.label(due.wall_ms)) if runs else None
-        return due.started_wall_ms - due.wall_ms >= calendar.grace_ms(
-            due.wall_ms, due.grace_ms
-        ) or (
-            run is not None
-            and self._is_on_machine_of(run)
-            and due.started_wall_ms - run.wall_ms >= calendar.grace_ms(due.wall_ms, 0)
-        )
+        if run is None or not self._is_on_machine_of(run):
+            return False
+        return due.started_wall_ms - run.wall_ms >= calendar.grace_ms(due.wall_ms, 0)
 
     def _is_on_machine_of(self, run: JobRun) -> bool:
         if self.machine and run.machine:
@@ -144,7 +141,7 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
 
     def _warnings(self, due: DueTime, runs: RunHistory, now_wall_ms: int) -> Iterator[str]:
         calendar, started_ms = get_calendar(due.expression, due.zone), due.started_wall_ms
-        known = next((one for one in runs.schedules if one.expression == due.expression), None)
+        known = _find_schedule(runs, due.expression)
         if (ahead_ms := started_ms - now_wall_ms) > CLOCK_TOLERANCE_MS:
             yield f"This start {_describe_start_ahead(ahead_ms, now_wall_ms)}."
         if self._is_far_from_due_time(calendar, due, runs):
@@ -181,6 +178,19 @@ class ScheduledJobStart(msgspec.Struct, frozen=True):
             )
 
 
+def _is_retry(runs: RunHistory | None, label: str) -> bool:
+    if runs is None or runs.find_successful_run(label):
+        return False
+    return any(run.label == label and run.end in FAILED_RUN_ENDS for run in runs.undone)
+
+
+def _find_schedule(runs: RunHistory, expression: str) -> Schedule | None:
+    for schedule in runs.schedules:
+        if schedule.expression == expression:
+            return schedule
+    return None
+
+
 def _describe_new_schedule(
     calendar: CronSchedule, due: DueTime, runs: RunHistory, known: Schedule | None
 ) -> Iterator[str]:
@@ -196,11 +206,13 @@ def _describe_new_schedule(
 
 def describe_sharing(runs: RunHistory | None, due: DueTime, provenance: Provenance) -> str:
     """Return a warning if another user of the start's machine has started the same due time."""
-    schedules = runs.schedules if runs and not provenance.is_explicit else ()
-    schedule = next((one for one in schedules if one.expression == due.expression), None)
-    starter = None if schedule is None else schedule.find_starter(provenance.machine)
-    if starter is None or starter.sharing is None or provenance.user not in starter.sharing_users:
+    if runs is None or provenance.is_explicit:
         return ""
+    schedule = _find_schedule(runs, due.expression)
+    starter = None if schedule is None else schedule.find_starter(provenance.machine)
+    if starter is None or provenance.user not in starter.sharing_users:
+        return ""
+    assert starter.sharing is not None
     if starter.sharing.last_due_wall_ms != due.wall_ms:
         return ""
     users = ", ".join(starter.sharing_users)
@@ -216,17 +228,21 @@ def _find_run_before_move(
 ) -> JobRun | None:
     """Return the same day's success of a schedule that the one of ``due`` has taken over from."""
     in_use = {due.expression}
-    # A schedule that returns after being replaced counts as new.
-    is_back = known and known.last_due_wall_ms < due.previous_wall_ms and runs.successors_of(known)
-    if known and not is_back:
-        started = (one for one in runs.schedules if one.has_started)
-        in_use |= {one.expression for one in started if not known.appeared_after(one)}
+    if known is not None and not _is_back_after_replacement(runs, known, due):
+        for schedule in runs.schedules:
+            if schedule.has_started and not known.appeared_after(schedule):
+                in_use.add(schedule.expression)
     midnight_ms = datetime_to_ms(_local_time(calendar, due.wall_ms).replace(hour=0, minute=0))
     since_ms = max(
         due.previous_wall_ms, min(midnight_ms, (due.previous_wall_ms + due.wall_ms) // 2)
     )
     recent = (run for run in reversed(runs.done) if run.due_wall_ms > since_ms)
     return next((run for run in recent if run.schedule_or_period not in in_use), None)
+
+
+def _is_back_after_replacement(runs: RunHistory, schedule: Schedule, due: DueTime) -> bool:
+    """Such a schedule counts as new."""
+    return schedule.last_due_wall_ms < due.previous_wall_ms and bool(runs.successors_of(schedule))
 
 
 def _describe_start_ahead(ahead_ms: int, now_wall_ms: int) -> str:

@@ -4,8 +4,10 @@ The lock table records only starts and runs. Missed due times are derived from t
 calendar and the current time, so a job that does not run causes no writes.
 """
 
+from collections.abc import Iterable
 from contextlib import suppress
 from enum import StrEnum
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -15,7 +17,7 @@ from gorilla.domain.state.results import JobPause, JobRun, RunHistory, Schedule,
 from gorilla.domain.table import TableReader
 from gorilla.service.jobs.calendar import CronSchedule, ScheduleError
 from gorilla.service.jobs.moves import Disagreement, LiveSchedule, list_disagreements
-from gorilla.service.jobs.records import ActiveRun, belongs_to_schedule
+from gorilla.service.jobs.records import ActiveRun, belongs_to_schedule, parse_expression_of
 from gorilla.service.jobs.rules import (
     Deadline,
     ScheduleRuns,
@@ -92,15 +94,21 @@ class ScheduleStatus(_Condition, frozen=True, kw_only=True):
     """The machines on which several users start the schedule."""
     replaced_by: Schedule | None = None
 
+    @property
+    def has_relevant_overrun(self) -> bool:
+        """A replaced schedule's overrun matters only while its run holds the lock."""
+        return self.is_overrun and (self.replaced_by is None or self.is_running)
+
     def as_live(self) -> LiveSchedule:
-        missing = {absence.machine for absence in self.absences}
-        missed_ms = self.due_wall_ms if self.state is JobState.MISSED else 0
-        starting = tuple(
-            starter.machine
-            for starter in self.machines
-            if starter.machine not in missing and starter.awaited_after_wall_ms >= missed_ms
-        )
+        starting = tuple(starter.machine for starter in self.machines if self._is_starting(starter))
         return LiveSchedule(self.schedule, self.calendar.key, self.machines, starting)
+
+    def _is_starting(self, starter: Starter) -> bool:
+        if any(absence.machine == starter.machine for absence in self.absences):
+            return False
+        # A machine that has started the missed due time was only blocked.
+        is_missed = self.state is JobState.MISSED
+        return not is_missed or starter.awaited_after_wall_ms >= self.due_wall_ms
 
 
 class JobStatus(_Condition, frozen=True, kw_only=True):
@@ -127,19 +135,28 @@ class JobStatus(_Condition, frozen=True, kw_only=True):
     @property
     def has_other_warning(self) -> bool:
         """Whether the job has a warning that is not about a missing machine."""
-        return self.disagreement is not None or any(one.shared for one in self.live_schedules)
+        return self.disagreement is not None or self.is_shared_by_users
+
+    @property
+    def is_shared_by_users(self) -> bool:
+        return any(status.shared for status in self.live_schedules)
 
     @property
     def absences(self) -> tuple[Absence, ...]:
         """The machines that any schedule misses, by name, each with its earliest absence."""
         if not self.lost_standby:
             return ()
-        found = sorted((x for one in self.live_schedules for x in one.absences), reverse=True)
-        return tuple(reversed({one.machine: one for one in found}.values()))
+        earliest: dict[str, Absence] = {}
+        for absence in sorted(chain(*(status.absences for status in self.live_schedules))):
+            earliest.setdefault(absence.machine, absence)
+        return tuple(earliest.values())
 
     @property
     def last_success(self) -> JobRun | None:
         return self.runs.done[-1] if self.runs.done else None
+
+    def is_valid_at(self, wall_ms: int) -> bool:
+        return self.since_wall_ms <= wall_ms < self.until_wall_ms
 
 
 def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> JobStatus:
@@ -152,42 +169,62 @@ def compute_job_status(table: TableReader, runs: RunHistory, now_ms: int) -> Job
 
 
 def compute_status_of_runs(runs: RunHistory, active: ActiveRun | None, now_ms: int) -> JobStatus:
-    schedules, pause = [], runs.find_pause(now_ms)
-    for schedule in reversed(runs.schedules):
-        # A node that lacks the time zone shows the job as if it had no schedule.
-        with suppress(ScheduleError):
-            schedules.append(_compute_schedule_status(ScheduleRuns(runs, schedule, active, now_ms)))
-    _mark_replaced_schedules(runs, schedules)
-    schedules.sort(key=lambda one: (bool(one.replaced_by), one.rank))
-    live = [one for one in schedules if one.replaced_by is None]
-    states = [one.state for one in live]
-    if other_failure := _find_other_failure(runs, has_schedule=bool(live)):
+    schedules = _compute_schedule_statuses(runs, active, now_ms)
+    live = [status for status in schedules if status.replaced_by is None]
+    pause = runs.find_pause(now_ms)
+    other_failure = _find_other_failure(runs, has_schedule=bool(live))
+    disagreement, next_disagreement_ms = _find_disagreement(runs, live, now_ms)
+
+    states = [status.state for status in live]
+    changes_ms = [next_disagreement_ms, *(status.until_wall_ms for status in schedules)]
+    if other_failure is not None:
         states.append(JobState.FAILED)
     if pause is not None:
         states.append(JobState.PENDING)
+        changes_ms.append(pause.until_wall_ms)
     elif active is not None:
         states.append(JobState.RUNNING)
-    pause_end_ms = pause.until_wall_ms if pause else LAST_WALL_MS
-    disagreement, disagreement_ms = _find_disagreement(runs, live, now_ms)
-    lost_standby = next(filter(None, (one.lost_standby for one in live)), "")
+    standby_warnings = [status.lost_standby for status in live]
+    if disagreement is not None:
+        standby_warnings.append(disagreement.summary)
+    depends_on_time = schedules or runs.pauses or runs.ended
+
     return JobStatus(
         runs=runs,
         active=active,
         pause=pause,
         state=min(states, key=_SEVERITY_RANKS.__getitem__, default=JobState.UNSCHEDULED),
-        is_overrun=any(one.is_overrun for one in schedules if one in live or one.is_running),
+        is_overrun=any(status.has_relevant_overrun for status in schedules),
         is_running=active is not None,
-        is_failing=JobState.FAILED in states or any(one.is_failing for one in live),
-        off_schedule=next(filter(None, (one.off_schedule for one in live)), ""),
-        future_run=next(filter(None, (one.future_run for one in live)), ""),
-        lost_standby=lost_standby or (disagreement.summary if disagreement else ""),
+        is_failing=other_failure is not None or any(status.is_failing for status in live),
+        off_schedule=_choose_first_text(status.off_schedule for status in live),
+        future_run=_choose_first_text(status.future_run for status in live),
+        lost_standby=_choose_first_text(standby_warnings),
         schedules=tuple(schedules),
         live_schedules=tuple(live),
         other_failure=other_failure,
         disagreement=disagreement,
-        since_wall_ms=now_ms if schedules or runs.pauses or runs.ended else 0,
-        until_wall_ms=min(pause_end_ms, disagreement_ms, *(one.until_wall_ms for one in schedules)),
+        since_wall_ms=now_ms if depends_on_time else 0,
+        until_wall_ms=min(changes_ms),
     )
+
+
+def _choose_first_text(texts: Iterable[str]) -> str:
+    return next(filter(None, texts), "")
+
+
+def _compute_schedule_statuses(
+    runs: RunHistory, active: ActiveRun | None, now_ms: int
+) -> list[ScheduleStatus]:
+    """Return the status of each schedule, the worst first, and the replaced ones last."""
+    statuses = []
+    for schedule in reversed(runs.schedules):
+        # A node that lacks the time zone shows the job as if it had no schedule.
+        with suppress(ScheduleError):
+            statuses.append(_compute_schedule_status(ScheduleRuns(runs, schedule, active, now_ms)))
+    _mark_former_spellings(statuses)
+    _mark_edited_schedules(runs, statuses)
+    return sorted(statuses, key=lambda status: (status.replaced_by is not None, status.rank))
 
 
 def _find_disagreement(
@@ -196,61 +233,76 @@ def _find_disagreement(
     """Return the latest disagreement that is a warning, and when another one becomes a warning."""
     if len(live) <= 1:
         return None, LAST_WALL_MS
-    found = list(list_disagreements(runs, [status.as_live() for status in live]))
-    lasting = [each for each in found if each.warning_wall_ms <= now_ms]
-    coming_ms = [each.warning_wall_ms for each in found if each.warning_wall_ms > now_ms]
-    latest = max(lasting, key=lambda each: each.since_wall_ms, default=None)
-    return latest, min(coming_ms, default=LAST_WALL_MS)
+    lasting, next_ms = [], LAST_WALL_MS
+    for disagreement in list_disagreements(runs, [status.as_live() for status in live]):
+        if disagreement.warning_wall_ms <= now_ms:
+            lasting.append(disagreement)
+        else:
+            next_ms = min(next_ms, disagreement.warning_wall_ms)
+    return max(lasting, key=lambda disagreement: disagreement.since_wall_ms, default=None), next_ms
 
 
 def _find_other_failure(runs: RunHistory, *, has_schedule: bool) -> JobRun | None:
     """Scheduled runs fail through their schedules; among other runs, only the latest counts."""
     last = runs.last
-    if last is None or last.end not in FAILED_RUN_ENDS or (has_schedule and last.due_wall_ms):
+    if last is None or last.end not in FAILED_RUN_ENDS:
         return None
-    return None if any(belongs_to_schedule(one, last) for one in runs.ended) else last
+    if has_schedule and last.due_wall_ms:
+        return None
+    if any(belongs_to_schedule(schedule, last) for schedule in runs.ended):
+        return None
+    return last
 
 
-def _mark_replaced_schedules(runs: RunHistory, schedules: list[ScheduleStatus]) -> None:
-    """Mark the schedules that another has replaced; ``schedules`` has the latest started first.
-
-    Of several spellings of one calendar, the latest replaces the others. A missed schedule is
-    replaced if a new one appeared after its last start. A new schedule replaces only the earliest
-    missed one, so changing a daily schedule does not hide a missed monthly one on the same lock.
-    """
+def _mark_former_spellings(statuses: list[ScheduleStatus]) -> None:
+    """Of several spellings of one calendar, the first in ``statuses`` replaces the others."""
     latest_spellings: dict[object, Schedule] = {}
-    for place, status in enumerate(schedules):
+    for place, status in enumerate(statuses):
         latest = latest_spellings.setdefault(status.calendar.key, status.schedule)
         if latest is not status.schedule:
-            schedules[place] = replace(status, replaced_by=latest)
+            statuses[place] = replace(status, replaced_by=latest)
+
+
+def _mark_edited_schedules(runs: RunHistory, statuses: list[ScheduleStatus]) -> None:
+    """A missed schedule is replaced if a new one appeared after its last start.
+
+    A new schedule replaces only the earliest missed one, so changing a daily schedule does not hide
+    a missed monthly one on the same lock.
+    """
     used: set[Schedule] = set()
-    for place, status in sorted(enumerate(schedules), key=lambda one: one[1].due_wall_ms):
-        if status.state is JobState.MISSED and status.replaced_by is None:
-            unused = (one for one in _list_successors(runs, status) if one not in used)
-            if (successor := next(unused, None)) and _may_replace(runs, successor, status):
-                used.add(successor)
-                schedules[place] = replace(status, replaced_by=successor)
+    for place in sorted(range(len(statuses)), key=lambda place: statuses[place].due_wall_ms):
+        status = statuses[place]
+        if status.state is not JobState.MISSED or status.replaced_by is not None:
+            continue
+        unused = [schedule for schedule in _list_successors(runs, status) if schedule not in used]
+        if unused and _may_replace(runs, unused[0], status):
+            used.add(unused[0])
+            statuses[place] = replace(status, replaced_by=unused[0])
 
 
 def _list_successors(runs: RunHistory, missed: ScheduleStatus) -> list[Schedule]:
-    """Return the schedules that may have replaced one; a registration shows nothing of the kind."""
-    if not missed.schedule.has_started:
-        return []
+    """Return the schedules that may have replaced one, in the order of their first starts."""
     # A schedule that was replaced doesn't come back when its successor ends.
-    ended = (one for one in runs.ended if one.ended_wall_ms > missed.missed_wall_ms)
+    ended = [schedule for schedule in runs.ended if schedule.ended_wall_ms > missed.missed_wall_ms]
     return replace(runs, schedules=(*runs.schedules, *ended)).successors_of(missed.schedule)
 
 
-def _may_replace(runs: RunHistory, successor: Schedule, status: ScheduleStatus) -> bool:
+def _may_replace(runs: RunHistory, successor: Schedule, missed: ScheduleStatus) -> bool:
     """Return false while the old schedule has a problem that no success has ended."""
-    old, was_missed = status.schedule, status.missed_wall_ms <= successor.first_start_wall_ms
-    if not (was_missed or status.is_failing):
+    was_missed_first = missed.missed_wall_ms <= successor.first_start_wall_ms
+    if not was_missed_first and not missed.is_failing:
         return True
-    later = (run for run in runs.done if run.due_wall_ms and run.wall_ms > old.last_start_wall_ms)
-    succeeded = {run.schedule_or_period for run in later} - {old.expression}
-    new = {one.expression for one in _list_successors(runs, status)}
-    # If another line was running meanwhile, that may be the one that was edited.
-    return bool(succeeded & new) and not (was_missed and succeeded - new)
+    succeeded = _collect_other_successes(runs, missed.schedule)
+    new = {schedule.expression for schedule in _list_successors(runs, missed)}
+    if was_missed_first and succeeded - new:
+        return False  # another line was running meanwhile, and may be the one that was edited
+    return bool(succeeded & new)
+
+
+def _collect_other_successes(runs: RunHistory, old: Schedule) -> set[str]:
+    """Return the other expressions that have had a success since the last start of ``old``."""
+    later = [run for run in runs.done if run.wall_ms > old.last_start_wall_ms]
+    return {parse_expression_of(run) for run in later} - {old.expression, ""}
 
 
 def _compute_schedule_status(seen: ScheduleRuns) -> ScheduleStatus:
@@ -259,15 +311,15 @@ def _compute_schedule_status(seen: ScheduleRuns) -> ScheduleStatus:
     failure = find_failure(seen)
     deadline = find_deadline(seen)
     overrun_ms = find_overrun_ms(seen)
-    disagreement = find_off_schedule(seen)
+    off_schedule = find_off_schedule(seen)
     future = find_future_run(seen)
     due_times_ms = (run.due_wall_ms for run in seen.own)
     standby = find_lost_standby(schedule, calendar, due_times_ms, seen.runs.pauses, now_ms)
     changes_ms = [deadline.missed_wall_ms, overrun_ms, future.until_wall_ms, standby.until_wall_ms]
     late_deadline_ms = 0
-    if disagreement is not None:
+    if off_schedule is not None:
         late_deadline_ms = find_late_deadline_ms(seen, deadline)
-        changes_ms += (disagreement.until_wall_ms, late_deadline_ms)
+        changes_ms += (off_schedule.until_wall_ms, late_deadline_ms)
     state, due_ms = _choose_state(seen, deadline, failure)
     return ScheduleStatus(
         schedule=schedule,
@@ -276,7 +328,7 @@ def _compute_schedule_status(seen: ScheduleRuns) -> ScheduleStatus:
         is_overrun=now_ms >= overrun_ms or seen.slow is not None,
         is_running=active is not None,
         is_failing=failure is not None,
-        off_schedule=disagreement.cause if disagreement else "",
+        off_schedule=off_schedule.cause if off_schedule else "",
         future_run=future.label,
         lost_standby=standby.warning,
         due_wall_ms=due_ms,
@@ -287,8 +339,8 @@ def _compute_schedule_status(seen: ScheduleRuns) -> ScheduleStatus:
         slow=seen.slow,
         machines=standby.machines,
         absences=standby.absences,
-        shared=tuple(one for one in standby.machines if one.sharing_users),
-        until_wall_ms=min(at for at in changes_ms if at > now_ms),
+        shared=tuple(starter for starter in standby.machines if starter.sharing_users),
+        until_wall_ms=min(change_ms for change_ms in changes_ms if change_ms > now_ms),
     )
 
 

@@ -1,6 +1,8 @@
-"""Decides whether a failure is still open, because a standby may be about to repair it.
+"""Decides whether a failure is still *open*, because a standby may be about to repair it.
 
-The answer for a point in time must not depend on what is recorded later, so waiters are not used.
+If web-1 fails at 03:00:10 and web-2 begins the same due time at 03:00:11, the failure is open until
+that run ends. The answer for a point in time must not depend on what is recorded later, so waiters
+are not used.
 """
 
 from typing import Final
@@ -18,55 +20,35 @@ TAKEOVER_MS_MAX: Final = 5_000
 """A takeover begins at most this long after the failure."""
 
 
-def hide_open_failure(status: JobStatus, at_ms: int, now_ms: int) -> JobStatus:
-    """Return the status at ``at_ms`` without an open failure; ``status`` itself if it has none."""
-    failure, active = status.runs.last, status.active
-    if failure is None or (own := _find_failed_schedule(status, failure)) is None:
-        return status
-    end_ms = failure.wall_ms + TAKEOVER_MS_MAX
-    if active is None:
-        is_open = failure.wall_ms <= at_ms < end_ms and _has_standby(own, failure)
+def hide_open_failure(job: JobStatus, at_ms: int, now_ms: int) -> JobStatus:
+    """Return the status at ``at_ms`` without an open failure; ``job`` itself if it has none."""
+    found = _find_first_failure(job)
+    if found is None:
+        return job
+    failed, failure = found
+    if job.active is not None:
+        is_open = is_prompt_takeover(failure, job.active)
     else:
-        is_open = is_prompt_takeover(failure, active)
-    if not (is_open and _was_healthy(status, own, failure, now_ms)):
-        return status
-    running = replace(own, state=JobState.RUNNING, is_failing=False, failure=None)
-    schedules = tuple(running if one is own else one for one in status.schedules)
-    live = [one for one in schedules if one.replaced_by is None]
-    return replace(
-        status,
-        schedules=schedules,
-        live_schedules=tuple(live),
-        state=min(live, key=lambda one: one.rank).state,
-        is_failing=any(one.is_failing for one in live),
-    )
+        is_recent = failure.wall_ms <= at_ms < failure.wall_ms + TAKEOVER_MS_MAX
+        is_open = is_recent and _has_standby(failed, failure)
+    if is_open and _was_healthy(job, failed, failure, now_ms):
+        return _show_as_running(job, failed)
+    return job
 
 
-def may_have_been_open(status: JobStatus, present: JobStatus, now_ms: int) -> bool:
-    """Return whether the failure in ``status`` was followed by a takeover that has failed since.
+def may_have_been_open(before: JobStatus, after: JobStatus, now_ms: int) -> bool:
+    """Return whether the failure in ``before`` was followed by a takeover that has failed since.
 
     After an outage, such a takeover seems to have begun later than it did.
     """
-    failure = status.runs.last
-    if failure is None or (own := _find_failed_schedule(status, failure)) is None:
+    found = _find_first_failure(before)
+    if found is None:
         return False
-    later = (x for x in present.runs.undone if x.fencing_token > failure.fencing_token)
-    is_taken_over = any(_is_takeover(failure, run.label, run.known_machine) for run in later)
-    return is_taken_over and _was_healthy(status, own, failure, now_ms)
-
-
-def _find_failed_schedule(status: JobStatus, run: JobRun) -> ScheduleStatus | None:
-    """Return the live schedule whose only problem is ``run``, the first failure of its due time."""
-    if not status.is_failing or run.end not in FAILED_RUN_ENDS:
-        return None
-    for one in status.schedules:
-        is_own = (one.schedule.expression, one.due_wall_ms) == (
-            run.schedule_or_period,
-            run.due_wall_ms,
-        )
-        if is_own and one.state is JobState.FAILED and not (one.is_overrun or one.replaced_by):
-            return one if sum(x.label == run.label for x in status.runs.undone) == 1 else None
-    return None
+    failed, failure = found
+    for run in after.runs.undone:
+        if _is_takeover(failure, run.label, run.known_machine):
+            return _was_healthy(before, failed, failure, now_ms)
+    return False
 
 
 def is_prompt_takeover(failure: JobRun, run: ActiveRun) -> bool:
@@ -78,20 +60,55 @@ def _is_takeover(failure: JobRun, label: str, machine: str) -> bool:
     return label == failure.label and machine != failure.known_machine
 
 
-def _has_standby(status: ScheduleStatus, failure: JobRun) -> bool:
+def _find_first_failure(job: JobStatus) -> tuple[ScheduleStatus, JobRun] | None:
+    """Return the last run with its schedule, if it is the first failure of its due time.
+
+    That failure must be the only problem of the schedule.
+    """
+    run = job.runs.last
+    if run is None or run.end not in FAILED_RUN_ENDS:
+        return None
+    if sum(other.label == run.label for other in job.runs.undone) != 1:
+        return None
+    for status in job.live_schedules:
+        if status.state is not JobState.FAILED or status.is_overrun:
+            continue
+        is_own = status.schedule.expression == run.schedule_or_period
+        if is_own and status.due_wall_ms == run.due_wall_ms:
+            return status, run
+    return None
+
+
+def _has_standby(failed: ScheduleStatus, failure: JobRun) -> bool:
     """Return whether another machine was a regular starter before the due time of ``failure``."""
     first_ms = failure.due_wall_ms
     for _ in range(REGULAR_STARTER_STREAK):
-        first_ms = status.calendar.at_or_before(first_ms - 1)
-    others = (x for x in status.schedule.starters if x.machine != failure.known_machine)
-    others = (one for one in others if not one.left_wall_ms)
-    return any(one.is_regular and one.first_due_wall_ms <= first_ms for one in others)
+        first_ms = failed.calendar.at_or_before(first_ms - 1)
+    for starter in failed.schedule.starters:
+        if starter.machine == failure.known_machine or starter.left_wall_ms:
+            continue
+        if starter.is_regular and starter.first_due_wall_ms <= first_ms:
+            return True
+    return False
 
 
-def _was_healthy(status: JobStatus, own: ScheduleStatus, failure: JobRun, now_ms: int) -> bool:
+def _was_healthy(job: JobStatus, failed: ScheduleStatus, failure: JobRun, now_ms: int) -> bool:
     """Return whether, just before ``failure``, only other schedules had problems, if any."""
-    prior = compute_past_status(status, failure.wall_ms - 1, now_ms)
-    problems = {
-        x.schedule.expression for x in prior.schedules if x.is_problem and not x.replaced_by
-    }
-    return own.schedule.expression not in problems if problems else not prior.is_problem
+    prior = compute_past_status(job, failure.wall_ms - 1, now_ms)
+    troubled = {status.schedule.expression for status in prior.live_schedules if status.is_problem}
+    if not troubled:
+        return not prior.is_problem
+    return failed.schedule.expression not in troubled
+
+
+def _show_as_running(job: JobStatus, failed: ScheduleStatus) -> JobStatus:
+    running = replace(failed, state=JobState.RUNNING, is_failing=False, failure=None)
+    schedules = tuple(running if status is failed else status for status in job.schedules)
+    live = tuple(running if status is failed else status for status in job.live_schedules)
+    return replace(
+        job,
+        schedules=schedules,
+        live_schedules=live,
+        state=min(live, key=lambda status: status.rank).state,
+        is_failing=any(status.is_failing for status in live),
+    )

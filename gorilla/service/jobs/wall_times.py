@@ -66,9 +66,11 @@ class WallTimes:
             if month in parsed.months and any(days[length])
         }
         self._months = sorted({month for month, _ in self._days})
-        self._times = [bytes(sorted(x)) for x in (parsed.hours, parsed.minutes, parsed.seconds)]
+        self._times = [
+            bytes(sorted(part)) for part in (parsed.hours, parsed.minutes, parsed.seconds)
+        ]
         self.key = (tuple(self._days.items()), *self._times)
-        days_in_seven_years = sum(len(b"".join(one)) for one in self._days.values())
+        days_in_seven_years = sum(len(b"".join(days)) for days in self._days.values())
         self.search_cost = 1 + 7 * 365 // max(1, days_in_seven_years) // _DAYS_PER_SEARCH_COST
 
     def find_nearest(self, wall_s: int, direction: int) -> int | None:

@@ -76,12 +76,14 @@ def explain_finding(view: JobView, finding: Finding) -> JobFindingBody:
 
 def explain_change(view: JobView, findings: Sequence[Finding]) -> JobFindingBody:
     """Explain the first of a job's changes, and name the others, which get no later message."""
-    first, *others = (explain_finding(view, one) for one in findings)
-    also = (
-        x.why if x.title == first.title else f"Apart from that, the job {x.title}. {x.why}"
-        for x in others
-    )
-    return replace(first, why=_join_sentences(first.why, *also))
+    first, *others = (explain_finding(view, finding) for finding in findings)
+    sentences = [first.why]
+    for other in others:
+        if other.title == first.title:
+            sentences.append(other.why)
+        else:
+            sentences.append(f"Apart from that, the job {other.title}. {other.why}")
+    return replace(first, why=_join_sentences(*sentences))
 
 
 def _has_succeeded_since(view: JobView, finding: Finding) -> bool:
@@ -89,8 +91,10 @@ def _has_succeeded_since(view: JobView, finding: Finding) -> bool:
     old = finding.schedule
     if old is None or not finding.is_broken or finding.cause is Cause.UNSTABLE:
         return False
-    own = (x for x in view.status.live_schedules if x.schedule.expression == finding.expression)
-    return any(x.state is JobState.OK and x.due_wall_ms >= old.due_wall_ms for x in own)
+    for status in view.status.live_schedules:
+        if status.schedule.expression == finding.expression:
+            return status.state is JobState.OK and status.due_wall_ms >= old.due_wall_ms
+    return False
 
 
 # Failures
@@ -103,7 +107,7 @@ def _explain_failure(view: JobView, finding: Finding) -> _Words:
         return _explain_instability(view, finding, run)
     cause, machine = find_failure_cause(run), run.known_machine
     title, why = _FAILURE_TITLES[cause], _describe_failure(run)
-    if any(one.cause is Cause.UNSTABLE for one in finding.ended):
+    if _follows_instability(finding):
         title, why = "fails steadily", f"The job was unstable, and now only fails. {why}"
     check = f"Check {machine}, and how much of the work was done."
     if cause is Cause.EXIT_CODE:
@@ -115,6 +119,10 @@ def _explain_failure(view: JobView, finding: Finding) -> _Words:
     return _Words(
         title, _join_sentences(why, _name_schedule(view, finding)), remedy, command, [machine]
     )
+
+
+def _follows_instability(finding: Finding) -> bool:
+    return any(problem.cause is Cause.UNSTABLE for problem in finding.ended)
 
 
 def _describe_failure(run: JobRun) -> str:
@@ -141,11 +149,7 @@ def _describe_failure(run: JobRun) -> str:
 
 
 def _explain_instability(view: JobView, finding: Finding, run: JobRun) -> _Words:
-    since_ms = run.wall_ms - RELAPSE_MS_MAX
-    own = (
-        x for x in list_failures(view.status.runs) if parse_expression_of(x) == finding.expression
-    )
-    recent = [one for one in own if one.wall_ms > since_ms] or [run]
+    recent = _list_failures_since(view, finding.expression, run.wall_ms - RELAPSE_MS_MAX) or [run]
     why = (
         f"The job keeps changing between failure and success: {format_count(len(recent), 'run')} "
         f"failed in the last {_format_age(view, recent[0].wall_ms)}."
@@ -156,8 +160,16 @@ def _explain_instability(view: JobView, finding: Finding, run: JobRun) -> _Words
         "Look for what the failed runs have in common. Further failures are not reported until the "
         "job has only succeeded, or only failed, for a while (at most about an hour).",
         _format_job_command("gorilla job show", view),
-        sorted({one.known_machine for one in recent}),
+        sorted({failure.known_machine for failure in recent}),
     )
+
+
+def _list_failures_since(view: JobView, expression: str, since_ms: int) -> list[JobRun]:
+    return [
+        failure
+        for failure in list_failures(view.status.runs)
+        if parse_expression_of(failure) == expression and failure.wall_ms > since_ms
+    ]
 
 
 def _explain_repair(view: JobView, finding: Finding) -> _Words:
@@ -165,7 +177,7 @@ def _explain_repair(view: JobView, finding: Finding) -> _Words:
     assert isinstance(run, JobRun)
     machine = run.known_machine
     remedy = f"Check {machine}. No other attempt has done the work of that run."
-    if any(one.label == run.label for one in view.status.runs.done):
+    if any(success.label == run.label for success in view.status.runs.done):
         remedy = (
             f"Nothing is urgent, but check {machine}: its further failures are not reported as "
             "long as they keep coming and other attempts do their work."
@@ -196,7 +208,7 @@ def _explain_miss(view: JobView, finding: Finding) -> _Words:
         newer := find_edited_schedule(view.status, status)
     ):
         return _explain_edit(view, status, newer, due)
-    machines = [one.machine for one in status.machines]
+    machines = [starter.machine for starter in status.machines]
     names = _join_names(machines, "and")
     has_more = _find_latest_missed_ms(view, status) > status.due_wall_ms
     why = f"No run began in time; {'the first of several' if has_more else 'one'} was {due}."
@@ -211,7 +223,11 @@ def _explain_miss(view: JobView, finding: Finding) -> _Words:
 
 
 def _explain_blocked_start(view: JobView, status: ScheduleStatus, due: str) -> _Words:
-    machines = [x.machine for x in status.machines if x.last_due_wall_ms >= status.due_wall_ms]
+    machines = [
+        starter.machine
+        for starter in status.machines
+        if starter.last_due_wall_ms >= status.due_wall_ms
+    ]
     names = _join_names(machines, "and") or "A machine"
     why = f"The run that was {due} is missed. {names} started the job, but did not get the lock."
     remedy, command = _suggest_rerun(view, status, None)
@@ -225,7 +241,7 @@ def _explain_blocked_start(view: JobView, status: ScheduleStatus, due: str) -> _
 
 
 def _explain_edit(view: JobView, old: ScheduleStatus, new: ScheduleStatus, due: str) -> _Words:
-    machines = [one.machine for one in old.machines]
+    machines = [starter.machine for starter in old.machines]
     names = _join_names(machines, "and")
     listed = f" ({names})" if names else ""
     leave = _format_job_command("gorilla job leave", view, "--schedule", old.schedule.expression)
@@ -326,13 +342,20 @@ def _is_run_in_progress(view: JobView, status: ScheduleStatus | None) -> bool:
     if status is None or job.is_overrun:
         return job.is_running
     expression = status.schedule.expression
-    return any(x.is_running and x.schedule.expression == expression for x in job.schedules)
+    return any(
+        other.is_running for other in job.schedules if other.schedule.expression == expression
+    )
 
 
 def _find_latest_missed_ms(view: JobView, status: ScheduleStatus) -> int:
-    missed = (x for x in view.runs if isinstance(x, MissedRun))
-    own = (x.due_wall_ms for x in missed if parse_expression_of(x) == status.schedule.expression)
-    return max([status.due_wall_ms, *own])
+    latest_ms = status.due_wall_ms
+    for entry in view.runs:
+        if (
+            isinstance(entry, MissedRun)
+            and parse_expression_of(entry) == status.schedule.expression
+        ):
+            latest_ms = max(latest_ms, entry.due_wall_ms)
+    return latest_ms
 
 
 def _list_rerun_options(view: JobView, status: ScheduleStatus) -> list[str]:
@@ -447,21 +470,18 @@ def _explain_lost_standby(view: JobView, finding: Finding) -> _Words:
     assert finding.schedule is not None
     if finding.cause is Cause.SCHEDULES_DIFFER:
         return _explain_disagreement(view, finding, finding.schedule)
-    machines = [one.machine for one in finding.absences]
+    machines = [absence.machine for absence in finding.absences]
     names, is_one = _join_names(machines, "and"), len(machines) == 1
-    missing = [one.machine for one in view.status.absences]
-    left = [x.machine for x in finding.schedule.machines if x.has_started]
-    left = [one for one in left if one not in (*missing, *machines)]
-    age = _format_age(view, max(one.from_wall_ms for one in finding.absences))
+    others = [
+        absence.machine for absence in view.status.absences if absence.machine not in machines
+    ]
+    age = _format_age(view, max(absence.from_wall_ms for absence in finding.absences))
     has_others = len(view.status.live_schedules) > 1
     by = f" by the schedule {_quote_schedule(finding.schedule)}" if has_others else ""
-    is_last_machine = len(left) == 1 and finding.schedule.state is not JobState.MISSED
     why = _join_sentences(
         f"{names} {'has' if is_one else 'have'} not started the job{by} for {age}.",
-        _name_missing_machines([one for one in missing if one not in machines]),
-        f"Only {left[0]} still starts the job, so no machine can take over."
-        if is_last_machine
-        else "",
+        _name_missing_machines(others),
+        _name_last_machine(finding.schedule, [*machines, *others]),
     )
     remedy = (
         f"Check that {names} {'is' if is_one else 'are'} up, and {_START_CONDITIONS} there. If a "
@@ -471,6 +491,14 @@ def _explain_lost_standby(view: JobView, finding: Finding) -> _Words:
     dismiss = format_command("gorilla job dismiss", arguments, "--reason", "WHY")
     title = "has lost a standby" if is_one else f"has lost {len(machines)} standbys"
     return _Words(title, why, remedy, dismiss, machines)
+
+
+def _name_last_machine(status: ScheduleStatus, missing: list[str]) -> str:
+    started = [starter.machine for starter in status.machines if starter.has_started]
+    left = [machine for machine in started if machine not in missing]
+    if len(left) != 1 or status.state is JobState.MISSED:
+        return ""
+    return f"Only {left[0]} still starts the job, so no machine can take over."
 
 
 def _explain_disagreement(view: JobView, finding: Finding, old: ScheduleStatus) -> _Words:
@@ -520,14 +548,16 @@ def _describe_moves(
 def _explain_sharing(_view: JobView, finding: Finding) -> _Words:
     assert finding.schedule is not None
     shared = finding.schedule.shared
-    who = (f"{_join_names(one.sharing_users, 'and')} on {one.machine}" for one in shared)
+    who = (
+        f"{_join_names(starter.sharing_users, 'and')} on {starter.machine}" for starter in shared
+    )
     return _Words(
         "is shared by several users",
         f"The users {'; '.join(who)} start this job. Each due time runs for only one of them, and "
         "the others are skipped.",
         "If each user's command must run, give each user's job another name, for example with "
         "a prefix for each user. Otherwise keep only one user's line.",
-        machines=[one.machine for one in shared],
+        machines=[starter.machine for starter in shared],
     )
 
 
@@ -575,8 +605,8 @@ def _describe_last_problems(ended: ScheduleStatus, subject: str) -> str:
 
 
 def _explain_recovery(view: JobView, finding: Finding) -> _Words:
-    still = _name_missing_machines([one.machine for one in view.status.absences])
-    if machines := [one.machine for one in finding.absences]:
+    still = _name_missing_machines([absence.machine for absence in view.status.absences])
+    if machines := [absence.machine for absence in finding.absences]:
         names = _join_names(machines, "and")
         why = _join_sentences(f"{names} started the job again, and can take over.", still)
         return _Words(f"is started by {names} again", why, machines=machines)
@@ -590,15 +620,18 @@ def _explain_recovery(view: JobView, finding: Finding) -> _Words:
 
 def _describe_improvement(finding: Finding) -> str:
     """Return what has ended, for a recovery or for the problem that remains."""
-    if finding.kind is Kind.FAILED and any(x.cause is Cause.UNSTABLE for x in finding.ended):
+    if finding.kind is Kind.FAILED and _follows_instability(finding):
         return ""
-    ended = dict.fromkeys(
-        "The job is stable again." if one.cause is Cause.UNSTABLE else _ENDED_PROBLEMS[one.kind]
-        for one in finding.ended
-    )
+    ended = dict.fromkeys(_describe_end_of(problem) for problem in finding.ended)
     remains = "Another problem remains." if ended and finding.is_problem else ""
     lost = _describe_failure(finding.lost_run) if finding.lost_run else ""
     return _join_sentences(lost, *ended, remains)
+
+
+def _describe_end_of(problem: Finding) -> str:
+    if problem.cause is Cause.UNSTABLE:
+        return "The job is stable again."
+    return _ENDED_PROBLEMS[problem.kind]
 
 
 _EXPLANATIONS: Final[dict[Kind, Callable[[JobView, Finding], _Words]]] = {

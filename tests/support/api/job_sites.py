@@ -72,7 +72,7 @@ class JobMachines(JobApi):
         body = {"owner": "cron", "machine": machine, **fields}
         assert (await self.send("POST", "jobs/job/leave", body, **self.identify(machine)))["left"]
 
-    async def look(self, time: str = "", **query) -> list[str]:
+    async def check(self, time: str = "", **query) -> list[str]:
         """Return the causes that a notifier is told."""
         self.body = await self.reader.read(time, **query)
         return [change["finding"]["cause"] for change in self.body["changes"]]
@@ -95,5 +95,5 @@ async def watch(schedule: str, callers: str = "web-1", node: Node | None = None)
     site, step_h = JobMachines(schedule, node), {MINUTELY: 1 / 60, HOURLY: 1, DAILY: 24}[schedule]
     for steps in (2, 1, 0):
         await site.cron(at(3 - steps * step_h), callers)
-    assert await site.look(at(3, 0.1)) == []
+    assert await site.check(at(3, 0.1)) == []
     return site

@@ -23,7 +23,7 @@ async def collect(site: JobMachines, seconds: int, step_s: int = 20) -> list[str
     told = []
     for _ in range(seconds // step_s):
         await asyncio.sleep(step_s)
-        told += await site.look()
+        told += await site.check()
     return told
 
 
@@ -59,7 +59,7 @@ async def test_a_hang_has_one_name_and_no_command_that_would_only_queue():
     assert "process id" not in finding["remedy"]  # this owner name has none
     assert finding["command"] == "gorilla lock show job"
     await site.finish(await hanging)
-    assert (await site.look(), await site.causes()) == ([], ["slow"])
+    assert (await site.check(), await site.causes()) == ([], ["slow"])
 
 
 @on_virtual_time
@@ -93,7 +93,7 @@ async def test_time_without_a_leader_shows_neither_a_silent_machine_nor_a_hang()
     await site.begin(at(3, 1))
 
     # Setting the clock does not age the lease, and neither does an outage.
-    assert await site.look(at(3, 30)) == ["unfinished"]
+    assert await site.check(at(3, 30)) == ["unfinished"]
 
 
 @on_virtual_time
@@ -117,7 +117,7 @@ async def test_a_recovery_says_that_the_lease_expired_before_it():
     await asyncio.sleep(20)
     await site.cron("", "web-2")
 
-    assert await site.look() == ["leaseExpired"]
+    assert await site.check() == ["leaseExpired"]
     assert site.told["kind"] == "recovered"
     assert site.told["why"].startswith("The lease of the run on web-1 expired")
 
@@ -130,14 +130,14 @@ async def test_a_forced_run_is_not_said_to_have_expired(version, cause):
 
     await site.send("DELETE", "locks/job?by=anna&reason=stuck")
 
-    assert await site.look() == [cause]
+    assert await site.check() == [cause]
 
 
 @on_virtual_time
 async def test_a_hang_and_its_expiry_are_reported_although_the_job_was_failing():
     site = await watch(MINUTELY)
     await site.cron(at(3, 1), code=1)
-    assert await site.look() == ["exitCode"]
+    assert await site.check() == ["exitCode"]
     await site.extend(await site.begin(at(3, 2)), 300)
 
     assert await collect(site, 400) == ["hanging", "silentMachine", "leaseExpired"]
@@ -164,7 +164,7 @@ async def test_a_stopped_run_fails_at_once_unless_an_attempt_is_left(attempts, k
     await site.finish(await site.begin(at(4), attempts=attempts), "")
 
     for minute, kind in zip((1, 40), kinds, strict=True):
-        assert await site.look(at(4, minute)) == (["stopped"] if kind else [])
+        assert await site.check(at(4, minute)) == (["stopped"] if kind else [])
         if kind:
             assert (await site.state(), site.told["kind"]) == (kind, kind)
             assert "The run on web-1 began" in site.told["why"]
@@ -177,7 +177,7 @@ async def test_a_stopped_run_is_reported_although_a_later_due_time_has_succeeded
     await site.finish(await site.begin(at(4)), "")
     await site.cron(at(5))
 
-    assert await site.look(at(5, 1)) == ["stopped"]
+    assert await site.check(at(5, 1)) == ["stopped"]
     assert site.told["kind"] == "skipped"
     assert "The run on web-1 began" in site.told["why"]
 
@@ -188,7 +188,7 @@ async def test_a_job_that_was_started_but_never_got_its_lock_is_blocked():
     await site.start(owner="anna")
     assert (await site.begin(at(4)))["code"] == "lock_held"
 
-    assert await site.look(at(4, 40)) == ["blocked"]
+    assert await site.check(at(4, 40)) == ["blocked"]
     assert (site.told["machines"], site.told["command"]) == (["web-1"], "gorilla lock explain job")
 
 
@@ -202,7 +202,7 @@ async def test_a_miss_keeps_its_cause_while_the_next_due_time_runs(caller, cause
 
     await site.begin(at(5))
 
-    assert await site.look(at(5, 1)) == [cause]
+    assert await site.check(at(5, 1)) == [cause]
 
 
 @pytest.mark.parametrize(("age_days", "cause"), [(0, "scheduleChanged"), (3, "notStarted")])
@@ -216,7 +216,7 @@ async def test_a_missed_schedule_is_named_and_has_the_cure_if_a_new_one_has_just
         await site.cron(at(hour, 20), schedule="20 * * * *")
     await site.cron(at(last + 1, 20), schedule="20 * * * *")
 
-    assert await site.look(at(last + 1, 40)) == [cause]
+    assert await site.check(at(last + 1, 40)) == [cause]
     assert site.told["schedule"] == HOURLY
     assert f"'{HOURLY}' (every hour)" in site.told["why"]
     assert ("gorilla job leave" in site.told["command"]) == (cause == "scheduleChanged")
@@ -229,7 +229,7 @@ async def test_the_remedy_says_how_to_repeat_the_latest_missed_run(is_crontab):
     site.is_crontab = is_crontab
     await site.cron(at(), PAIR)
 
-    assert await site.look(at(2, 40)) == ["notStarted"]
+    assert await site.check(at(2, 40)) == ["notStarted"]
 
     assert "the first of several was due" in site.told["why"]
     assert ("job run command below on web-1 or web-2" in site.told["remedy"]) == is_crontab
@@ -245,11 +245,11 @@ async def test_off_schedule_explains_a_miss_only_until_its_late_start_is_overdue
     for day in range(1, 5):
         await site.cron(at(24 * day + 3), on_time)
         await site.cron(at(24 * day + 5), "web-2")
-    assert await site.look(at(24 * 4 + 9)) == ["offSchedule"]
+    assert await site.check(at(24 * 4 + 9)) == ["offSchedule"]
     assert site.told["why"].startswith("A machine always starts the job 2h 00m late")
 
-    assert await site.look(at(24 * 5 + 3 + quiet_h)) == []
-    assert await site.look(at(24 * 5 + 3.2 + quiet_h)) == ["notStarted"]
+    assert await site.check(at(24 * 5 + 3 + quiet_h)) == []
+    assert await site.check(at(24 * 5 + 3.2 + quiet_h)) == ["notStarted"]
 
 
 @on_virtual_time
@@ -258,7 +258,7 @@ async def test_a_problem_that_remains_after_a_worse_one_has_ended_is_no_recovery
     for day, code in enumerate([0, 0, 0, 1, 0], 1):
         await site.cron(at(24 * day + 3), code=code)
         await site.cron(at(24 * day + 5), code=code)
-        told = await site.look(at(24 * day + 6))
+        told = await site.check(at(24 * day + 6))
 
     assert told == ["offSchedule"]
     assert site.told["why"].startswith("The job no longer fails. Another problem remains.")
@@ -270,7 +270,7 @@ async def test_two_changes_in_one_period_are_both_told():
     await site.cron(at(4))
     await site.cron(at(5), code=1)
 
-    assert await site.look(at(5, 1)) == ["exitCode"]
+    assert await site.check(at(5, 1)) == ["exitCode"]
     assert "Apart from that, the job has lost a standby. web-2 has not" in site.told["why"]
 
 
@@ -325,11 +325,11 @@ async def test_a_remedy_advises_no_more_attempts_than_a_job_may_have():
 async def test_a_registered_job_had_no_problem_before_its_first_start(code, causes):
     site = JobMachines(DAILY)
     await site.register(at())
-    assert await site.look(at(0, 1)) == []
+    assert await site.check(at(0, 1)) == []
 
     await site.cron(at(3), code=code)
 
-    assert await site.look(at(3, 1)) == causes
+    assert await site.check(at(3, 1)) == causes
 
 
 @on_virtual_time
@@ -339,7 +339,7 @@ async def test_of_two_schedules_that_were_registered_together_the_dead_one_is_mi
     await site.register(at(), schedule="0 2 * * *")
     await site.cron(at(2), schedule="0 2 * * *")
 
-    assert await site.look(at(5)) == ["notStarted"]
+    assert await site.check(at(5)) == ["notStarted"]
     assert "has never been started" in site.told["why"]
     assert site.body["changes"][0]["job"]["schedules"][0]["machines"] == [
         {"name": "web-1", "state": "registered", "users": ["root"], "crontab": False}
@@ -372,7 +372,7 @@ async def test_each_further_missing_machine_and_each_return_is_reported():
     site, told = await watch(HOURLY, "web-1 web-2 web-3"), []
     for hour, machines in enumerate(2 * [PAIR] + 3 * ["web-1"] + 2 * ["web-1 web-3"], 4):
         await site.cron(at(hour), machines)
-        if await site.look(at(hour, 50)):
+        if await site.check(at(hour, 50)):
             told.append((site.told["kind"], *site.told["machines"], site.body["warnings"]))
 
     assert told == [
@@ -390,7 +390,7 @@ async def test_a_missing_machine_is_named_with_the_schedule_that_it_has_dropped(
     for hour in range(9):
         await site.cron(at(hour), PAIR if hour < 6 else "web-2")
         await site.cron(at(hour, 20), PAIR if hour < 3 else "web-1", schedule="20 * * * *")
-        if await site.look(at(hour, 55)):
+        if await site.check(at(hour, 55)):
             told.append((*site.told["machines"], site.told["schedule"]))
             assert f"'{site.told['schedule']}'" in site.told["why"]
 
@@ -401,11 +401,11 @@ async def test_a_missing_machine_is_named_with_the_schedule_that_it_has_dropped(
 async def test_the_return_of_a_machine_does_not_headline_a_skipped_run():
     site = await watch(HOURLY, PAIR)
     await site.cron(at(4))
-    assert await site.look(at(5, 1)) == ["lostStandby"]
+    assert await site.check(at(5, 1)) == ["lostStandby"]
 
     await site.cron(at(6), PAIR)
 
-    assert await site.look(at(6, 1)) == ["skipped"]
+    assert await site.check(at(6, 1)) == ["skipped"]
     assert "web-2 started the job again" in site.told["why"]
 
 
@@ -439,12 +439,12 @@ async def test_a_machine_that_has_left_is_no_lost_standby_and_no_recovery():
     await site.leave(at(3, 10), "web-3")
     await site.cron(at(4))
     await site.cron(at(5))
-    assert await site.look(at(5, 1)) == ["lostStandby"]
+    assert await site.check(at(5, 1)) == ["lostStandby"]
     assert site.told["machines"] == ["web-2"]
 
     await site.leave(at(5, 10), "web-2")
 
-    assert (await site.look(at(5, 11)), site.body["problems"]) == ([], 0)
+    assert (await site.check(at(5, 11)), site.body["problems"]) == ([], 0)
     assert [x["name"] for x in (await site.show())["schedules"][0]["machines"]] == ["web-1"]
 
 
@@ -456,7 +456,7 @@ async def play_two_jobs(often: dict[int, str], rarely: dict[int, str]) -> list[t
         await site.cron(at(hour), machines[0], job="often")
         if hour % 6 == 0:
             await site.cron(at(hour), machines[1], job="rarely", schedule="0 */6 * * *")
-        await site.look(at(hour, 40))
+        await site.check(at(hour, 40))
         told += [(x["job"]["resource"], x["kind"]) for x in site.body["changes"]]
     return told
 
@@ -484,7 +484,7 @@ async def test_a_machine_that_is_back_but_leaves_out_a_job_is_reported_for_that_
     for hour in range(8):
         await site.cron(at(hour), "web-1" if hour in {3, 4} else PAIR, job="back")
         await site.cron(at(hour, 1), PAIR if hour < 4 else "web-1", grace=9_000)
-        await site.look(at(hour, 40))
+        await site.check(at(hour, 40))
         told += [(x["job"]["resource"], x["kind"]) for x in site.body["changes"]]
 
     assert told == [("back", "lostStandby"), ("back", "recovered"), ("job", "lostStandby")]
@@ -497,7 +497,7 @@ async def test_a_warning_outside_the_prefix_does_not_count_as_reported():
         await site.cron(at(hour), PAIR if hour < 5 else "web-1", job="theirs")
         if hour % 2 == 0:
             await site.cron(at(hour), PAIR if hour < 5 else "web-1", schedule="0 */2 * * *")
-        told += await site.look(at(hour, 40), prefix="job")
+        told += await site.check(at(hour, 40), prefix="job")
 
     assert told == ["lostStandby"]
 
@@ -509,7 +509,7 @@ async def test_a_limit_does_not_cut_off_a_machine_behind_the_jobs_of_another():
         for job, standby in (("a", "web-2"), ("b", "web-2"), ("c", "web-3")):
             await site.cron(at(hour), f"web-1 {standby * (hour < 3)}", job=job)
 
-    await site.look(at(4, 1), limit=2)
+    await site.check(at(4, 1), limit=2)
 
     assert [x["finding"]["machines"] for x in site.body["changes"]] == [["web-2"], ["web-3"]]
     assert site.body["counts"] == {"lostStandby": 3}
@@ -520,7 +520,7 @@ async def test_two_users_of_one_machine_are_a_warning_that_is_reported_once():
     site, told = await watch(HOURLY, "ann@web-1"), []
     for hour, users in enumerate(2 * ["ann@web-1 bob@web-1"] + 3 * ["ann@web-1"], 4):
         await site.cron(at(hour), users)
-        told.append((await site.look(at(hour, 1)), site.body["problems"], site.body["warnings"]))
+        told.append((await site.check(at(hour, 1)), site.body["problems"], site.body["warnings"]))
         if hour == 4:
             assert "ann and bob on web-1" in site.told["why"]
             assert not (await site.show())["problem"]
@@ -537,13 +537,13 @@ async def test_two_users_of_one_machine_are_a_warning_that_is_reported_once():
 async def test_an_ended_schedule_is_reported_once_and_leaves_no_problem(code):
     site = await watch(HOURLY)
     await site.cron(at(4), code=code)
-    await site.look(at(4, 1))
+    await site.check(at(4, 1))
 
     await site.leave(at(4, 10), "web-1")
 
-    assert (await site.look(at(4, 11)), site.body["problems"]) == (["scheduleEnded"], 0)
+    assert (await site.check(at(4, 11)), site.body["problems"]) == (["scheduleEnded"], 0)
     assert ("failed with exit code 1" in site.told["why"]) == bool(code)
-    assert (await site.look(at(9)), await site.state()) == ([], "unscheduled")
+    assert (await site.check(at(9)), await site.state()) == ([], "unscheduled")
 
 
 @on_virtual_time
@@ -554,7 +554,7 @@ async def test_a_replaced_schedule_that_ends_beside_its_successor_was_not_missed
 
     await site.leave(at(24 * 2 + 9), "web-1")
 
-    assert await site.look(at(24 * 2 + 10)) == ["scheduleEnded"]
+    assert await site.check(at(24 * 2 + 10)) == ["scheduleEnded"]
     assert site.told["why"].count("No machine starts the schedule") == 2
     assert "missed" not in site.told["why"]
     assert "Apart from" not in site.told["why"]
@@ -565,11 +565,11 @@ async def test_a_run_that_fails_after_the_end_of_its_schedule_is_reported():
     site = await watch(HOURLY)
     grant = await site.begin(at(4))
     await site.leave(at(4, 1), "web-1")
-    assert await site.look(at(4, 2)) == ["scheduleEnded"]
+    assert await site.check(at(4, 2)) == ["scheduleEnded"]
 
     await site.finish(grant, "exitCode=1")
 
-    assert [await site.look(at(4, 3)), await site.look(at(9))] == [["exitCode"], []]
+    assert [await site.check(at(4, 3)), await site.check(at(9))] == [["exitCode"], []]
 
 
 @pytest.mark.parametrize("registers", [False, True])
@@ -579,16 +579,16 @@ async def test_a_schedule_that_comes_back_leaves_its_old_failure_behind(register
     site = await watch(HOURLY)
     await site.cron(at(4), code=1)
     await site.leave(at(4, 10), "web-1")
-    assert await site.look(at(4, 11)) == ["scheduleEnded"]
+    assert await site.check(at(4, 11)) == ["scheduleEnded"]
     if registers:
         await site.register(at(8, 10))
-        assert (await site.look(at(8, 11)), await site.causes()) == ([], [])
+        assert (await site.check(at(8, 11)), await site.causes()) == ([], [])
 
     grant = await site.begin(at(9))
-    assert (await site.look(), await site.causes()) == ([], [])
+    assert (await site.check(), await site.causes()) == ([], [])
     await site.finish(grant, f"exitCode={code}")
 
-    assert await site.look(at(9, 1)) == causes
+    assert await site.check(at(9, 1)) == causes
 
 
 @on_virtual_time
@@ -596,13 +596,13 @@ async def test_off_schedule_is_reported_again_if_a_new_schedule_was_no_remedy():
     site = await watch(DAILY)
     for day in range(1, 4):
         await site.cron(at(24 * day + 5))
-    assert await site.look(at(24 * 3 + 6)) == ["offSchedule"]
+    assert await site.check(at(24 * 3 + 6)) == ["offSchedule"]
     await site.cron(at(24 * 3 + 9), schedule="0 9 * * *")
-    assert await site.look(at(24 * 3 + 10)) == ["recovered"]
+    assert await site.check(at(24 * 3 + 10)) == ["recovered"]
 
     await site.cron(at(24 * 4 + 5))
 
-    assert await site.look(at(24 * 4 + 6)) == ["offSchedule"]
+    assert await site.check(at(24 * 4 + 6)) == ["offSchedule"]
 
 
 @on_virtual_time
@@ -624,7 +624,7 @@ async def play_minutes(site: JobMachines, outcomes: str) -> dict[int, str]:
     told, has_problem = {}, False
     for minute, outcome in enumerate(outcomes, 1):
         await site.cron(at(3, minute), "web-1" * (outcome != "-"), code=int(outcome == "F"))
-        if await site.look(at(3, minute + 0.6)):
+        if await site.check(at(3, minute + 0.6)):
             told[minute], has_problem = site.told["title"], site.told["kind"] != "recovered"
         assert site.body["problems"] == has_problem
     return told
@@ -656,7 +656,7 @@ async def test_an_unstable_job_with_few_runs_settles_after_about_an_hour(last, t
     site, told = JobMachines("*/20 * * * *"), {}
     for step, code in enumerate([0, 1, 0, 1, *[last] * 5]):
         await site.cron(at(0, 20 * step), code=code)
-        if await site.look(at(0, 20 * step + 6)):
+        if await site.check(at(0, 20 * step + 6)):
             told[step] = site.told["title"]
 
     assert told == {1: "failed", 2: "has recovered", 3: "is unstable", 6: title}
@@ -673,7 +673,7 @@ async def test_an_unstable_job_that_only_fails_is_reported_although_its_failures
     for minute, code in enumerate([1, 0, *[1] * 63], -4):
         await site.cron(at(3, minute + 5), machines, code=code)
         if minute >= 0 and minute % look_minutes == 0:
-            told += await site.look(at(3, minute + 5.4))
+            told += await site.check(at(3, minute + 5.4))
 
     assert told == ["unstable", "exitCode"]
 
@@ -683,7 +683,7 @@ async def test_each_failure_of_a_daily_job_is_reported():
     site, told = await watch(DAILY), []
     for day in range(1, 6):
         await site.cron(at(24 * day + 3), code=day % 2)
-        told += await site.look(at(24 * day + 4))
+        told += await site.check(at(24 * day + 4))
 
     assert told == ["exitCode", "recovered"] * 2 + ["exitCode"]
 

@@ -34,7 +34,7 @@ async def watch_crontabs(
     for day in range(1 - days, 1):
         for schedule in schedules:
             await site.cron(at(24 * day + int(schedule.split()[1])), machines, schedule=schedule)
-    assert await site.look(at(19)) == []
+    assert await site.check(at(19)) == []
     return site
 
 
@@ -48,7 +48,7 @@ async def play_nights(site: JobMachines, days: range, old: str, new: str) -> lis
     for day in days:
         await site.cron(at(24 * day + 3), old)
         await site.cron(at(24 * day + 4), new, schedule=LATER)
-        told += await site.look(at(24 * day + 6))
+        told += await site.check(at(24 * day + 6))
     return told
 
 
@@ -61,8 +61,8 @@ async def test_a_forgotten_machine_is_one_warning_from_an_hour_on_until_the_mach
     site = await watch_crontabs(days=days)
     await move(site, at(20), "web-1")
 
-    assert (await site.look(at(20, 59)), await site.causes()) == ([], [])
-    assert (await site.look(at(21, 1)), await site.causes()) == (DIFFER, DIFFER)
+    assert (await site.check(at(20, 59)), await site.causes()) == ([], [])
+    assert (await site.check(at(21, 1)), await site.causes()) == (DIFFER, DIFFER)
     assert (site.told["kind"], site.told["machines"]) == ("lostStandby", [])
     assert "at 04:00 every day on web-1. But web-2 still starts it at 03:00" in site.told["why"]
     assert await play_nights(site, range(1, 11), "web-2", "web-1") == []
@@ -70,7 +70,7 @@ async def test_a_forgotten_machine_is_one_warning_from_an_hour_on_until_the_mach
 
     await move(site, at(24 * 10 + 12), "web-2")
 
-    assert await site.look(at(24 * 10 + 13)) == ["moved"]
+    assert await site.check(at(24 * 10 + 13)) == ["moved"]
     assert (await site.causes(), site.body["problems"]) == ([], 0)
 
 
@@ -80,7 +80,7 @@ async def test_the_list_and_a_message_name_schedules_that_differ_and_page_nobody
     notifier = Notifier(site)
     await move(site, at(20), "web-1")
 
-    (message,) = await notifier.look(at(22))
+    (message,) = await notifier.check(at(22))
 
     page = msgspec.convert(await site.list(), JobListBody)
     assert format_job_state(page.jobs[0])[0].endswith(", schedules differ")
@@ -94,7 +94,7 @@ async def test_the_list_and_a_message_name_schedules_that_differ_and_page_nobody
 async def test_the_warning_lasts_until_the_last_of_three_machines_has_moved():
     site = await watch_crontabs("web-2 web-1 web-3")
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
     assert "web-2 and web-3 still start it" in site.told["why"]
 
     await move(site, at(23), "web-2")
@@ -109,12 +109,12 @@ async def test_the_warning_lasts_until_the_last_of_three_machines_has_moved():
 async def test_a_move_that_is_undone_ends_the_warning(nights):
     site = await watch_crontabs()
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
     await play_nights(site, range(1, 1 + nights), "web-2", "web-1")
 
     await move(site, at(24 * nights + 23), "web-1", LATER, DAILY)
 
-    assert (await site.look(at(24 * nights + 24)), site.body["problems"]) == (["moved"], 0)
+    assert (await site.check(at(24 * nights + 24)), site.body["problems"]) == (["moved"], 0)
     assert site.told["why"] == "It now runs at 03:00 every day instead of at 04:00 every day."
     assert await play_nights(site, range(nights + 1, nights + 4), PAIR, "") == []
 
@@ -128,8 +128,8 @@ async def test_a_finished_move_that_only_one_machine_undoes_is_one_warning():
 
     await move(site, at(24 * 3 + 12), "web-1", LATER, DAILY)
 
-    assert await site.look(at(24 * 3 + 12, 50)) == []
-    assert (await site.look(at(24 * 3 + 14)), await site.causes()) == (DIFFER, DIFFER)
+    assert await site.check(at(24 * 3 + 12, 50)) == []
+    assert (await site.check(at(24 * 3 + 14)), await site.causes()) == (DIFFER, DIFFER)
     assert "web-2 still starts it at 04:00" in site.told["why"]
 
 
@@ -137,7 +137,7 @@ async def test_a_finished_move_that_only_one_machine_undoes_is_one_warning():
 async def test_a_machine_that_was_down_during_the_move_is_a_warning_when_it_returns():
     site = await watch_crontabs()
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
     await play_nights(site, range(1, 3), "", "web-1")
     assert "schedulesDiffer" not in await site.causes()
 
@@ -148,11 +148,11 @@ async def test_a_machine_that_was_down_during_the_move_is_a_warning_when_it_retu
 async def test_the_warning_ends_when_the_forgotten_machine_leaves_the_job():
     site = await watch_crontabs()
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
 
     await site.leave(at(23), "web-2")
 
-    assert (await site.look(at(24)), site.body["problems"]) == (["moved"], 0)
+    assert (await site.check(at(24)), site.body["problems"]) == (["moved"], 0)
 
 
 @on_virtual_time
@@ -175,7 +175,7 @@ async def test_dropping_one_of_two_schedules_is_no_move(days):
     assert await play_nights(site, range(1, 11), "web-2", PAIR) == []
     assert await site.causes() == []
     await site.leave(at(24 * 10 + 12), "web-2", schedule=DAILY)
-    assert await site.look(at(24 * 10 + 13)) == ["scheduleEnded"]
+    assert await site.check(at(24 * 10 + 13)) == ["scheduleEnded"]
 
 
 @on_virtual_time
@@ -200,7 +200,7 @@ async def test_another_spelling_is_no_disagreement():
     site = await watch_crontabs()
     await move(site, at(20), "web-1", new="0 3 * * 0-6")
 
-    assert (await site.look(at(23)), await site.causes()) == ([], [])
+    assert (await site.check(at(23)), await site.causes()) == ([], [])
 
 
 @on_virtual_time
@@ -209,7 +209,7 @@ async def test_a_start_by_hand_after_a_move_to_an_earlier_time_does_not_hide_the
     await move(site, at(20), "web-1", new="0 2 * * *")
     await site.cron(at(20, 5), "web-1", schedule="0 2 * * *")
 
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
 
 
 @on_virtual_time
@@ -220,7 +220,7 @@ async def test_a_warning_that_the_table_can_no_longer_prove_does_not_end_as_an_a
     for day in range(1, 11):
         await site.cron(at(24 * day + 3), "web-2")
         await site.cron(at(24 * day + 4), "web-1", schedule=LATER)
-        messages += await notifier.look(at(24 * day + 6))
+        messages += await notifier.check(at(24 * day + 6))
 
     _, end = messages
     assert "a warning is no longer shown" in end.title
@@ -231,11 +231,11 @@ async def test_a_warning_that_the_table_can_no_longer_prove_does_not_end_as_an_a
 async def test_the_warning_returns_if_a_dismissed_machine_goes_on_with_the_old_schedule():
     site = await watch_crontabs()
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
 
     await site.send("DELETE", "jobs/job/machines/web-2?reason=gone")
 
-    assert await site.look(at(23)) == ["moved"]
+    assert await site.check(at(23)) == ["moved"]
     assert await play_nights(site, range(1, 4), "web-2", "web-1") == DIFFER
 
 
@@ -243,11 +243,11 @@ async def test_the_warning_returns_if_a_dismissed_machine_goes_on_with_the_old_s
 async def test_dismissing_the_machine_that_has_moved_ends_the_warning_with_its_schedule():
     site = await watch_crontabs()
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
 
     await site.send("DELETE", "jobs/job/machines/web-1?reason=gone")
 
-    assert (await site.look(at(23)), await site.causes()) == (["scheduleEnded"], [])
+    assert (await site.check(at(23)), await site.causes()) == (["scheduleEnded"], [])
 
 
 @pytest.mark.parametrize("retired", [DAILY, LATER])
@@ -255,11 +255,11 @@ async def test_dismissing_the_machine_that_has_moved_ends_the_warning_with_its_s
 async def test_retiring_a_schedule_during_a_move_ends_the_warning_until_it_is_started(retired):
     site = await watch_crontabs()
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
 
     await site.send("DELETE", f"jobs/job?{urlencode({'schedule': retired, 'reason': 'old'})}")
 
-    assert (await site.look(at(23)), await site.causes()) == ([], [])
+    assert (await site.check(at(23)), await site.causes()) == ([], [])
     assert await play_nights(site, range(1, 4), "web-2", "web-1") == DIFFER
 
 
@@ -273,12 +273,12 @@ async def test_machines_with_tokens_of_their_own_are_compared_under_enforced_acc
         site.tokens[machine] = made.token
     for day in (-2, -1, 0):
         await site.cron(at(24 * day + 3), PAIR)
-    assert await site.look(at(19)) == []
+    assert await site.check(at(19)) == []
 
     await move(site, at(20), "web-1")
-    assert await site.look(at(22)) == DIFFER
+    assert await site.check(at(22)) == DIFFER
     await move(site, at(23), "web-2")
-    assert await site.look(at(24)) == ["moved"]
+    assert await site.check(at(24)) == ["moved"]
 
 
 # Finished moves
@@ -289,12 +289,12 @@ async def test_a_move_that_reaches_the_machines_one_by_one_is_one_message():
     site, told = await watch_crontabs("web-1 web-2 web-3"), []
     for minute, machine in ((0, "web-1"), (10, "web-2"), (20, "web-3")):
         await move(site, at(20, minute), machine, new="45 4 * * *")
-        told += await site.look(at(20, minute + 1))
+        told += await site.check(at(20, minute + 1))
 
     assert told == ["moved"]
     assert site.told["why"] == "It now runs at 04:45 every day instead of at 03:00 every day."
     assert (site.told["kind"], site.told["remedy"]) == ("scheduleEnded", "Nothing.")
-    assert await site.look(at(23)) == []
+    assert await site.check(at(23)) == []
 
 
 @on_virtual_time
@@ -302,7 +302,7 @@ async def test_a_move_to_another_zone_names_both_zones():
     site = await watch_crontabs("web-1")
     await move(site, at(20), "web-1", timeZone="Europe/Berlin")
 
-    assert await site.look(at(21)) == ["moved"]
+    assert await site.check(at(21)) == ["moved"]
     assert "(Europe/Berlin) instead of at 03:00 every day (UTC)" in site.told["why"]
 
 
@@ -312,7 +312,7 @@ async def test_machines_that_move_to_different_times_are_named():
     await move(site, at(20), "web-1")
     await move(site, at(20), "web-2", new=EVENING)
 
-    assert await site.look(at(21)) == ["moved"]
+    assert await site.check(at(21)) == ["moved"]
     assert "at 04:00 every day on web-1" in site.told["why"]
     assert "at 18:00 every day on web-2" in site.told["why"]
     assert site.told["remedy"] != "Nothing."
@@ -324,7 +324,7 @@ async def test_a_move_does_not_hide_that_the_last_run_failed():
     await site.cron(at(27), code=1)
     await move(site, at(27, 5), "web-1")
 
-    assert await site.look(at(27, 6)) == ["moved"]
+    assert await site.check(at(27, 6)) == ["moved"]
     assert "failed with exit code 1" in site.told["why"]
     assert site.told["remedy"] != "Nothing."
 
@@ -336,8 +336,8 @@ class Notifier:
     def __init__(self, site: JobMachines) -> None:
         self._site, self._checkpoint = site, {"since": site.reader.since_ms}
 
-    async def look(self, time: str) -> list[Message]:
-        await self._site.look(time)
+    async def check(self, time: str) -> list[Message]:
+        await self._site.check(time)
         body = msgspec.convert(self._site.body, JobChangesBody)
         counts = msgspec.convert(await self._site.list(), JobListBody).counts
         plan = Planner(
@@ -361,7 +361,7 @@ async def play_downtime(
         if hour % rare_every_h == 0:
             machines = "web-1" if 35 <= hour < rare_back_h else PAIR
             await site.cron(at(hour), machines, job="rare", schedule=f"0 */{rare_every_h} * * *")
-        messages += await notifier.look(at(hour, 40))
+        messages += await notifier.check(at(hour, 40))
     return [(message.title, message.ok) for message in messages]
 
 
@@ -398,11 +398,11 @@ async def test_a_reboot_at_a_nightly_due_time_is_one_warning_and_one_recovery(
         if minute == 180:
             await site.cron("", machines, job="nightly", schedule=DAILY)
         if minute % 5 == 0:
-            messages += await notifier.look(at(0, minute + 0.7))
+            messages += await notifier.check(at(0, minute + 0.7))
     await site.send("PUT", "jobs/often/pause", {"for": 48 * 3600})
-    messages += await notifier.look(at(26))
+    messages += await notifier.check(at(26))
     await site.cron(at(27), PAIR, job="nightly", schedule=DAILY)
-    messages += await notifier.look(at(27, 1))
+    messages += await notifier.check(at(27, 1))
 
     assert [message.title for message in messages] == [
         f"web-2 no longer starts {subject}",
