@@ -54,7 +54,7 @@ def _collect_reported_topics(comparison: Comparison) -> set[Hashable]:
     for finding in comparison.old_findings:
         if not _may_only_seem_missed(finding, comparison.present, since_ms):
             topics |= finding.topics
-    if may_have_been_open(before, comparison.after, comparison.now_ms):
+    if may_have_been_open(before, comparison.after, since_ms, comparison.now_ms):
         assert before.runs.last is not None
         topics.discard(name_broken_topic(parse_expression_of(before.runs.last)))
     for status in before.live_schedules:

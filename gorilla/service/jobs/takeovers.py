@@ -10,9 +10,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from gorilla.domain.limits import REGULAR_STARTER_STREAK
-from gorilla.domain.state.results import JobRun
-from gorilla.service.jobs.past import compute_past_status
-from gorilla.service.jobs.records import ActiveRun
+from gorilla.domain.state.results import JobRun, RunHistory
+from gorilla.service.jobs.past import START_LAG_MS_MAX, compute_past_status
+from gorilla.service.jobs.records import ActiveRun, began_ms
 from gorilla.service.jobs.starts import FAILED_RUN_ENDS
 from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
 
@@ -36,19 +36,29 @@ def hide_open_failure(job: JobStatus, at_ms: int, now_ms: int) -> JobStatus:
     return job
 
 
-def may_have_been_open(before: JobStatus, after: JobStatus, now_ms: int) -> bool:
-    """Return whether the failure in ``before`` was followed by a takeover that has failed since.
+def may_have_been_open(before: JobStatus, after: JobStatus, at_ms: int, now_ms: int) -> bool:
+    """Return whether a takeover that has failed since may have been going on at ``at_ms``.
 
-    After an outage, such a takeover seems to have begun later than it did.
+    After an outage, such a takeover seems to have begun later than it did, so ``before`` lacks it.
     """
     found = _find_first_failure(before)
     if found is None:
         return False
     failed, failure = found
     for run in after.runs.undone:
-        if _is_takeover(failure, run.label, run.known_machine):
+        if not _is_takeover(failure, run.label, run.known_machine):
+            continue
+        if not _was_started_after(after.runs, run, at_ms):
             return _was_healthy(before, failed, failure, now_ms)
     return False
+
+
+def _was_started_after(runs: RunHistory, run: JobRun, at_ms: int) -> bool:
+    """Return whether the schedule's last start is after ``at_ms``, and is the start of ``run``."""
+    schedule = runs.find_schedule(run.label)
+    if schedule is None or schedule.last_start_wall_ms <= at_ms:
+        return False
+    return abs(began_ms(run) - schedule.last_start_wall_ms) <= START_LAG_MS_MAX
 
 
 def is_prompt_takeover(failure: JobRun, run: ActiveRun) -> bool:

@@ -27,6 +27,20 @@ async def collect(site: JobMachines, seconds: int, step_s: int = 20) -> list[str
     return told
 
 
+# Repeated runs
+
+
+@on_virtual_time
+async def test_a_failure_that_is_repeated_later_on_another_machine_is_reported_once():
+    site = await watch(DAILY, PAIR)
+    await site.cron(at(27), "web-1", code=1)
+    assert await site.check(at(27, 1)) == ["exitCode"]
+
+    await site.cron(at(27, 20), "web-2", code=1)
+
+    assert await site.check(at(27, 21)) == []
+
+
 # Overruns
 
 
