@@ -18,7 +18,7 @@ from gorilla.domain.table import LockTable
 from tests.support.selection import long, sized
 from tests.support.sim.__main__ import main
 from tests.support.sim.clients.nightly import NIGHT_S
-from tests.support.sim.mutants import MUTANTS, search_for_mutant
+from tests.support.sim.mutants import MUTANTS, plan_runs, read_recorded_runs, search_for_mutant
 from tests.support.sim.nodes.observed_table import ObservedTable
 from tests.support.sim.profiles import PROFILES
 from tests.support.sim.world import World
@@ -181,52 +181,20 @@ def test_a_run_of_several_seeds_prints_a_summary(
 
 
 PLANTED = ["any-token-works", "early-expiry", "overtaking-in-the-queue", "lost-run-is-no-attempt"]
-PLANTED_LONG = [
-    "expiry-by-slewed-clock",
-    "lease-counted-on-slewed-clock",
-    "stale-reads",
-    "lag-judged-alone",
-    "vouched-before-the-sync",
-    "applied-before-the-sync",
-    "read-misses-a-vouched-entry",
-    "old-membership-after-restart",
-    "learner-counted",
-    "sharer-beside-exclusive",
-    "claim-not-checked",
-    "waiters-lost-at-snapshot",
-    "session-end-forgets-waits",
-    "several-in-part",
-    "hang-up-forgotten",
-    "taken-back-from-its-owner",
-    "turn-not-told",
-    "instance-from-the-slot",
-    "numbered-grant-undone",
-    "slot-evicted-for-room",
-    "slot-expires-while-in-use",
-    "late-wait-overwrites-number",
-    "failed-wait-forgets-number",
-    "skipped-number-refused",
-    "lower-number-executed",
-    "key-lost-at-finalisation",
-    "lock-stays-in-its-group",
-    "extended-past-its-lifetime",
-    "policy-not-asked-at-claim",
-    "lost-holder-saves",
-    "label-not-looked-up",
-    "waiters-run-again",
-    "lost-run-counts-as-done",
-    "unstarted-run-is-an-attempt",
-    "terms-not-checked-at-a-claim",
-    "due-times-in-order-of-arrival",
-    "state-not-taken-over",
-    "gap-not-told",
-    "missing-events-not-told",
-]
 
 
-@pytest.mark.parametrize("name", [*PLANTED, *(long(name) for name in PLANTED_LONG)])
-def test_a_planted_bug_is_found_within_five_seeds(name: str):
-    assert search_for_mutant(name, seeds=5).caught is not None
+@pytest.mark.parametrize("name", [name if name in PLANTED else long(name) for name in MUTANTS])
+def test_a_planted_bug_is_found(name: str):
+    assert search_for_mutant(name).caught is not None
+
+
+def test_the_recorded_run_of_a_planted_bug_is_tried_first():
+    recorded = read_recorded_runs()
+
+    assert recorded
+    for name, (profile, seed) in recorded.items():
+        assert profile in MUTANTS[name].profiles
+        assert plan_runs(name)[0] == (profile, seed)
 
 
 def test_a_planted_bug_is_removed_when_its_patch_ends():

@@ -1,7 +1,8 @@
 """Planted bugs that the simulation must find: ``python -m tests.support.sim.mutants [NAME...]``.
 
 Each mutant disables one safeguard, and names the profiles that must detect it within a number of
-seeds. A surviving mutant means that a checker or a fault is missing.
+seeds. The run that found it last is recorded in ``planted/seeds.txt``, and is tried first. A
+surviving mutant means that a checker or a fault is missing, or that it needs more ``--seeds``.
 """
 
 import argparse
@@ -13,6 +14,7 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from pathlib import Path
 
 from typing_extensions import override
 
@@ -35,6 +37,10 @@ from tests.support.sim.record.history import Violation
 from tests.support.sim.world import Outcome, World
 
 Patch = Callable[[], AbstractContextManager[None]]
+Run = tuple[str, int]
+"""A profile and a seed."""
+
+RECORDED_RUNS_FILE = Path(__file__).with_name("planted") / "seeds.txt"
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,21 +267,43 @@ def _check_planting(name: str, outcome: Outcome) -> None:
             raise RuntimeError(f"{name} is planted wrongly: {violation.text}")
 
 
+def read_recorded_runs() -> dict[str, Run]:
+    """Return the run that finds each mutant."""
+    rows = map(str.split, RECORDED_RUNS_FILE.read_text().splitlines())
+    return {name: (profile, int(seed)) for name, profile, seed in rows}
+
+
+def _record_run(name: str, run: Run) -> None:
+    runs = read_recorded_runs() | {name: run}
+    rows = [(mutant, *runs[mutant]) for mutant in sorted(MUTANTS) if mutant in runs]
+    # The workers read the file meanwhile.
+    draft = RECORDED_RUNS_FILE.with_suffix(".new")
+    draft.write_text("".join("{:40}{:20}{}\n".format(*row) for row in rows))
+    draft.replace(RECORDED_RUNS_FILE)
+
+
+def plan_runs(name: str, seeds: int | None = None) -> list[Run]:
+    """Return the recorded run, and then the others, for when a change of the code has moved it."""
+    mutant = MUTANTS[name]
+    last_seed = seeds or mutant.seeds
+    runs = [(profile, seed) for seed in range(1, last_seed + 1) for profile in mutant.profiles]
+    recorded = read_recorded_runs().get(name)
+    if recorded is None:
+        return runs
+    return [recorded, *(run for run in runs if run != recorded)]
+
+
 def search_for_mutant(name: str, seeds: int | None = None) -> SearchResult:
     """Run a mutant's profiles until it is caught or its seeds are used up."""
     logging.disable(logging.CRITICAL)
-    mutant, runs = MUTANTS[name], 0
-    seeds = seeds or mutant.seeds
-    bound = seeds * len(mutant.profiles)
-    with mutant.patch():
-        for seed in range(1, seeds + 1):
-            for profile in mutant.profiles:
-                runs += 1
-                outcome = World(PROFILES[profile], seed).run()
-                _check_planting(name, outcome)
-                if _relevant_violations(name, outcome):
-                    return SearchResult(name, runs, bound, outcome)
-    return SearchResult(name, runs, bound, None)
+    runs = plan_runs(name, seeds)
+    with MUTANTS[name].patch():
+        for number, (profile, seed) in enumerate(runs, 1):
+            outcome = World(PROFILES[profile], seed).run()
+            _check_planting(name, outcome)
+            if _relevant_violations(name, outcome):
+                return SearchResult(name, number, len(runs), outcome)
+    return SearchResult(name, len(runs), len(runs), None)
 
 
 def main() -> int:
@@ -284,6 +312,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", default=list(MUTANTS), metavar="NAME")
     parser.add_argument("--jobs", type=int, default=1, help="processes at a time")
     parser.add_argument("--seeds", type=int, help="how many seeds at most")
+    parser.add_argument("--keep", action="store_true", help="record the runs that find them")
     arguments = parser.parse_args()
     started, hunts = time.monotonic(), list[SearchResult]()
     with multiprocessing.Pool(arguments.jobs) as pool:
@@ -291,11 +320,15 @@ def main() -> int:
         for done in pool.imap_unordered(find, arguments.names):
             hunts.append(done)
             print(f"[{len(hunts):2}/{len(arguments.names)}] {done}", flush=True)
+            if arguments.keep and done.caught is not None:
+                _record_run(done.name, (done.caught.profile, done.caught.seed))
     survivors = [one.name for one in hunts if one.caught is None]
     print(
         f"{len(hunts) - len(survivors)} of {len(hunts)} planted bugs caught in"
         f" {sum(one.runs for one in hunts)} runs, {time.monotonic() - started:.0f} s"
     )
+    if not arguments.keep and any(hunt.caught and hunt.runs > 1 for hunt in hunts):
+        print("Some bugs needed more than one run. To record their seeds: make sim-mutants KEEP=1")
     return len(survivors)
 
 
