@@ -37,6 +37,15 @@ SLOW_LONG := $(PYTEST) --long -n $(shell expr $(PROCESSORS) + 2) --dist loadfile
 SLOW_PARTS := test-integration-long test-clients-long test-operations-long test-other-e2e-long
 CLIENT_TESTS := $(addprefix tests/e2e/,conformance cli client javascript)
 OPERATION_TESTS := $(addprefix tests/e2e/,deploy faults operations releases)
+LONG_SIZES := SEEDS=$(or $(SEEDS),4) INPUTS=$(or $(INPUTS),100000) MINUTES=$(or $(MINUTES),2) \
+	ROUNDS=$(or $(ROUNDS),10) SECONDS=$(or $(SECONDS),30) CYCLES=$(or $(CYCLES),2000)
+CHAOS_PARTS := test-chaos test-chaos-five test-chaos-mixed test-chaos-limping
+# The gate has the seed 1; a search takes the time as its seed. pytest reads GORILLA_TEST_SEED.
+SEARCH_SEED := $(or $(SEED),$(GORILLA_TEST_SEED),$(shell date +%s))
+ifdef SEED
+export GORILLA_TEST_SEED := $(SEED)
+endif
+SEEDED_TESTS := grep -rlE --include='test_*.py' '^from (hypothesis|tests\.support\.seeds)' tests
 AFFECTED := .testmon_cache
 FILE_READERS := grep -rlwE --include='test_*.py' \
 	'ROOT|__file__|from (tools|gorilla\.dashboard|tests\.support\.(docs|deploy))' tests/unit
@@ -195,14 +204,23 @@ costs: deps ## Count the messages, syncs and calls of an acquire and release: BE
 
 .PHONY: ci-long
 ci-long: LONG := 1
-ci-long: programs ## All tests and stress tests; RESUME=1 skips what has passed; for more: SEEDS=100 INPUTS=1000000 MINUTES=10 ROUNDS=50 SECONDS=60 CYCLES=10000
+ci-long: programs ## All tests and stress tests, with fixed seeds; RESUME=1 skips what has passed; for more: SEEDS=100 INPUTS=1000000 MINUTES=10 ROUNDS=50 SECONDS=60 CYCLES=10000
 	@$(BIN)/python -m tools.ci_long $(if $(filter-out 0,$(RESUME)),--resume) \
-		SEEDS=$(or $(SEEDS),4) INPUTS=$(or $(INPUTS),100000) \
-		MINUTES=$(or $(MINUTES),2) ROUNDS=$(or $(ROUNDS),10) SECONDS=$(or $(SECONDS),30) \
-		CYCLES=$(or $(CYCLES),2000) \
-		lint lint-scripts test-fast-long sim-long sim-mutants test-chaos test-chaos-five \
-		test-chaos-mixed test-chaos-limping $(SLOW_PARTS) test-lowest fuzz test-kill-all test-run-safety \
+		SEED=$(or $(SEED),1) $(LONG_SIZES) \
+		lint lint-scripts test-fast-long sim-long sim-mutants $(CHAOS_PARTS) $(SLOW_PARTS) \
+		test-lowest fuzz test-kill-all test-run-safety \
 		test-lives-long test-client-stress test-client-interrupts test-client-soak
+
+.PHONY: test-new-seeds
+test-new-seeds: programs ## Search for bugs: the random parts of ci-long, with its sizes and a new seed; SEED=n repeats a search
+	@env SEED=$(SEARCH_SEED) $(LONG_SIZES) $(BIN)/python -m tools.parts \
+		test-new-examples sim-long $(CHAOS_PARTS) fuzz \
+		test-lives-long test-client-stress test-client-interrupts; \
+		status=$$?; echo "To repeat a part or a test, set SEED=$(SEARCH_SEED) GORILLA_TEST_SEED=$(SEARCH_SEED)"; exit $$status
+
+.PHONY: test-new-examples
+test-new-examples: programs ## Part of test-new-seeds: Hypothesis, Schemathesis and pytest's fault tests; TESTS=tests/unit/wire: only these
+	GORILLA_TEST_SEED=$(SEARCH_SEED) $(SLOW_LONG) $(or $(TESTS),$$($(SEEDED_TESTS) | sort))
 
 # Parts of ci-long. test-slow-long is the same as the four after it.
 .PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-lives-long
@@ -239,7 +257,8 @@ test-lives-long:
 
 .PHONY: test-kill-all
 test-kill-all: deps ## Kill all nodes while they are written to, many times: make test-kill-all ROUNDS=50
-	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/faults/test_kill_all.py
+	GORILLA_TEST_SEED=$(SEARCH_SEED) GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) \
+		$(PYTEST) --long -s tests/e2e/faults/test_kill_all.py
 
 .PHONY: test-paused-holders
 test-paused-holders: deps ## Count the updates that paused holders lose: make test-paused-holders ROUNDS=5
@@ -247,7 +266,8 @@ test-paused-holders: deps ## Count the updates that paused holders lose: make te
 
 .PHONY: test-run-safety
 test-run-safety: programs ## Check that a command exits before its lock is granted again: make test-run-safety ROUNDS=100
-	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) $(PYTEST) --long -s tests/e2e/cli/test_run_safety.py
+	GORILLA_TEST_SEED=$(SEARCH_SEED) GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) \
+		$(PYTEST) --long -s tests/e2e/cli/test_run_safety.py
 
 .PHONY: test-chaos
 test-chaos: programs ## Faults on real processes, with a report: make test-chaos MINUTES=10 NODES=3 ONCE=1 TREE=another-tree
@@ -300,8 +320,8 @@ sim-long: deps ## Many simulated runs of every profile: make sim-long SEEDS=500
 		--seed $(or $(SEED),1) --count $(or $(SEEDS),100) --jobs $$(nproc) --shrink
 
 .PHONY: sim-mutants
-sim-mutants: deps ## Plant bugs one at a time, and check that the simulation finds each
-	@PYTHONHASHSEED=0 $(BIN)/python -m tests.support.sim.mutants --jobs $$(nproc)
+sim-mutants: deps ## Plant bugs one at a time, and check that the simulation finds each; KEEP=1 records the seeds that do
+	@PYTHONHASHSEED=0 $(BIN)/python -m tests.support.sim.mutants --jobs $$(nproc) $(if $(KEEP),--keep)
 
 .PHONY: check-openapi
 check-openapi: deps ## Test clients generated from the OpenAPI document against a real node (takes minutes)

@@ -7,7 +7,7 @@ import tempfile
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import accepting, environment, needs, progress, selection
+from tests.support import accepting, environment, needs, progress, seeds, selection
 from tests.support.conformance import attempts
 
 accepting.mend()
@@ -33,10 +33,11 @@ def pytest_configure(config):
         # The duration of an example only reflects how busy the machine is.
         deadline=None,
         suppress_health_check=[HealthCheck.too_slow],
-        derandomize=not is_long,
+        derandomize=not seeds.IS_SEARCH,
         max_examples=selection.examples(100),
     )
     settings.load_profile("any machine")
+    seeds.seed_hypothesis()
 
 
 @pytest.hookimpl(tryfirst=True)  # so that -k does not affect the in_turn selection
@@ -45,6 +46,7 @@ def pytest_collection_modifyitems(config, items):
         left_out = selection.left_out(items)
         config.hook.pytest_deselected(items=list(left_out))
         items[:] = [one for one in items if one not in left_out]
+    selection.move_longest_files_to_front(items)
 
 
 def pytest_collection_finish():

@@ -43,6 +43,12 @@ def left_out(items: Sequence[pytest.Item]) -> set[pytest.Item]:
     return marked | set(_skipped_variants([item for item in items if item not in marked]))
 
 
+def move_longest_files_to_front(items: list[pytest.Item]) -> None:
+    """Put the files marked ``starts_first`` first, so that they don't run alone at the end."""
+    longest = {item.path for item in items if item.get_closest_marker("starts_first")}
+    items.sort(key=lambda item: item.path not in longest)
+
+
 def _skipped_variants(items: Sequence[pytest.Item]) -> Iterator[pytest.Item]:
     files = defaultdict(lambda: defaultdict(list))
     for item in items:

@@ -5,7 +5,6 @@ What the history must have is what the event stream of a node says, number by nu
 
 import json
 import random
-import secrets
 import threading
 import time
 import urllib.request
@@ -18,13 +17,13 @@ from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import CALL_S_MAX, acquire, call, running_nodes
+from tests.support.seeds import SEED
 from tests.support.selection import pause_s
 from tests.support.storage.postgres import FAST, execute, reachable_directory
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
-SEED = secrets.token_hex(4)
 KILLS = 3
 WORKERS = 4
 WORKED_S = 1.0

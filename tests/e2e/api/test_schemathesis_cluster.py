@@ -11,6 +11,7 @@ import sys
 import pytest
 
 from tests.support.cluster.real_cluster import running_nodes
+from tests.support.seeds import SEED
 from tests.support.tree import ROOT
 
 # Long: repeats the test against one node with a cluster.
@@ -19,7 +20,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 EXAMPLES_MAX = int(os.environ.get("GORILLA_TEST_SCHEMATHESIS_CLUSTER_EXAMPLES", "8"))
 """Number of examples per operation; long runs use more."""
 
-SEED = os.environ.get("GORILLA_TEST_SCHEMATHESIS_SEED", "1")
+SCHEMATHESIS_SEED = os.environ.get("GORILLA_TEST_SCHEMATHESIS_SEED", SEED)
 TIME_S_MAX = 840.0
 
 # A follower responds to /_ready?role=leader with 503, which is documented and not a failure.
@@ -49,7 +50,7 @@ def test_no_generated_request_gets_an_undocumented_response_from_a_cluster(tmp_p
                 "--exclude-operation-id=watchEvents",  # an endless stream
                 "--exclude-operation-id=addMember",  # it dials the address that it is given
                 f"--max-examples={EXAMPLES_MAX}",
-                f"--seed={SEED}",
+                f"--seed={SCHEMATHESIS_SEED}",
                 "--generation-database=none",
                 "--request-timeout=20",
                 "--continue-on-failure",

@@ -14,6 +14,7 @@ from tests.support.cli import invoking
 from tests.support.cli.guarded import is_alive, running_with
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster.real_cluster import acquire, call, running_nodes
+from tests.support.seeds import SEED
 from tests.support.selection import sized
 from tests.support.waiting import until
 
@@ -54,7 +55,7 @@ def force_release(url, resource):
 
 
 def test_a_long_job_that_is_killed_at_random_finishes_from_its_checkpoints(gorilla, url):
-    steps, chance = sized(4, 40), random.Random()
+    steps, chance = sized(4, 40), random.Random(SEED)
     job = (
         f'n=${{GORILLA_CHECKPOINT:-0}}; while [ "$n" -lt {steps} ]; do n=$((n + 1)); '
         'echo "$n" >> done; gorilla checkpoint save "$n" || exit; echo "$n" >> saved; done'

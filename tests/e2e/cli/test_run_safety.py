@@ -6,10 +6,10 @@ failure prints the seed, which repeats the faults and their timing (not the mach
 
 import os
 import random
-import secrets
 
 import pytest
 
+from tests.support.seeds import SEED
 from tests.support.selection import sized
 from tests.support.stress.run_faults import FAULTS
 from tests.support.stress.run_safety import running_safety, table
@@ -17,7 +17,6 @@ from tests.support.stress.run_safety import running_safety, table
 pytestmark = pytest.mark.e2e
 
 ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", sized(2, 4)))
-SEED = os.environ.get("GORILLA_TEST_SEED") or secrets.token_hex(4)
 LEASE_S = 3.0
 ROUND_S_MAX = 120
 ROUNDS_TO_FIND = 5

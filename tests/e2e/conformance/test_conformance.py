@@ -8,7 +8,8 @@ from tests.support.conformance.runner import is_in_subset, run
 from tests.support.conformance.table import TABLE
 from tools.programs import find
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]  # the first test waits for all
+# The first test waits for all.
+pytestmark = [pytest.mark.e2e, pytest.mark.starts_first, pytest.mark.timeout(1800)]
 
 
 CELLS = [

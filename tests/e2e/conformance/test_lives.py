@@ -9,7 +9,8 @@ from tests.support.conformance.lives.runner import run
 from tests.support.conformance.oracle import BATCHED_PHASES
 from tools.programs import find
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]  # the first test waits for all
+# The first test waits for all.
+pytestmark = [pytest.mark.e2e, pytest.mark.starts_first, pytest.mark.timeout(1800)]
 
 SEEDS = (1, 2, 3, 4)
 

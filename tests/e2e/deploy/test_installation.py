@@ -31,7 +31,7 @@ from tests.support.selection import sized
 from tests.support.tree import ROOT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.e2e, pytest.mark.starts_first, pytest.mark.timeout(2400)]
 
 FIRST = ("n1", "n2", "n3")
 UPDATE = "gorillad init --name shop"

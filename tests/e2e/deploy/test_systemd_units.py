@@ -21,7 +21,12 @@ from tests.support.tree import ROOT
 from tests.support.waiting import until
 
 # An installation takes a minute. tests/unit/deploy/test_systemd_units.py reads the same units.
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [
+    pytest.mark.e2e,
+    pytest.mark.long,
+    pytest.mark.starts_first,
+    pytest.mark.timeout(2400),
+]
 
 WITHIN_S = 300
 DATA = "/var/lib/gorilla/n1"

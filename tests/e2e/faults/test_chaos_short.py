@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.machine.namespaces import need_network
+from tests.support.seeds import SEED
 from tests.support.selection import sized
 from tests.support.tree import ROOT
 from tests.support.waiting import until
@@ -35,7 +36,7 @@ def start_chaos_run(directory: Path, *arguments: str) -> subprocess.Popen[str]:
     need_network()
     command = [sys.executable, "-m", "tests.support.chaos", "--report", str(directory / "report")]
     return subprocess.Popen(
-        [*command, *arguments],
+        [*command, "--seed", str(SEED), *arguments],
         cwd=ROOT,
         env={**os.environ, "TMPDIR": str(directory)},
         stdout=subprocess.PIPE,

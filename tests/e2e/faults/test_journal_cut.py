@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import secrets
 import shutil
 
 import pytest
@@ -28,12 +27,12 @@ from tests.support.cluster.writers import (
     missing_from_lists,
 )
 from tests.support.consensus.journals import disk_with, open_journal, without_padding
+from tests.support.seeds import SEED
 from tests.support.selection import sized
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
-SEED = secrets.token_hex(4)
 CUT_BYTES = 2048
 CUTS_ON_DISK = 12
 ROUNDS = sized(1, 2)

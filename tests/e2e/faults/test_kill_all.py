@@ -1,13 +1,12 @@
 """All nodes are killed at once while 16 clients write, again and again: nothing is lost.
 
-``make test-kill-all`` does 50 rounds. A failure names its seed; GORILLA_TEST_SEED repeats the
+``make test-kill-all`` does 50 rounds with a new seed. A failure names it, and ``SEED=`` repeats the
 moments (not the scheduling of the machine).
 """
 
 import asyncio
 import os
 import random
-import secrets
 import time
 
 import pytest
@@ -23,12 +22,12 @@ from tests.support.cluster.writers import (
     missing_from_lists,
     repeat_unanswered_acquires,
 )
+from tests.support.seeds import SEED
 from tests.support.selection import sized
 
 pytestmark = pytest.mark.e2e
 
 ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", sized(2, 4)))
-SEED = os.environ.get("GORILLA_TEST_SEED") or secrets.token_hex(4)
 CLIENTS = 16
 GRANTS_MIN = 20
 """Each round waits for more grants than this."""

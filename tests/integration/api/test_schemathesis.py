@@ -12,6 +12,7 @@ from pathlib import Path
 
 from tests.support.api.history import build_history
 from tests.support.api.server import MemorySnapshots, membership_api
+from tests.support.seeds import SEED
 from tests.support.selection import sized
 from tests.support.service.history import MemoryHistory
 from tests.support.service.membership import MemoryMembership
@@ -21,7 +22,7 @@ from tests.support.tree import ROOT
 EXAMPLES_MAX = int(os.environ.get("GORILLA_TEST_SCHEMATHESIS_EXAMPLES", sized(3, 30)))
 """Number of examples per operation; long runs use more."""
 
-SEED = os.environ.get("GORILLA_TEST_SCHEMATHESIS_SEED", "1")
+SCHEMATHESIS_SEED = os.environ.get("GORILLA_TEST_SCHEMATHESIS_SEED", SEED)
 TIME_S_MAX = 840.0
 
 
@@ -46,7 +47,7 @@ async def test_no_generated_request_gets_an_undocumented_response(tmp_path: Path
             *sized(["--phases=examples,fuzzing"], []),
             "--exclude-operation-id=watchEvents",  # an endless stream; see test_events.py
             f"--max-examples={EXAMPLES_MAX}",
-            f"--seed={SEED}",
+            f"--seed={SCHEMATHESIS_SEED}",
             "--generation-database=none",
             "--request-timeout=10",
             "--continue-on-failure",
