@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Final, NamedTuple
 
-from gorilla.cli.crontab.checking.jobs import Job
+from gorilla.cli.crontab.checking.jobs import CheckedJob
 from gorilla.cli.crontab.checking.notifiers import Notifier
 from gorilla.cli.crontab.clients import create_client
-from gorilla.cli.crontab.converting.doubts import Doubt, DoubtKind, differ_only_in_digest
-from gorilla.cli.crontab.findings import Finding, FindingKind, Grade
+from gorilla.cli.crontab.converting.doubts import differ_only_in_digest
+from gorilla.cli.crontab.findings import DoubtKind, Finding, FindingKind, Grade
 from gorilla.cli.crontab.reading.job_names import split_digest
 from gorilla.cli.crontab.reading.lines import Cron, CronLine, Crontab
 from gorilla.cli.crontab.reading.marks import ACCEPT_MARK, is_accepted
@@ -27,7 +27,7 @@ from gorilla.wire.names import to_nfc
 
 DEADLINE_S_DEFAULT: Final = 5.0
 ABSENT_JOBS_MAX: Final = 100
-ORIGINS_CLUSTER_VERSION: Final = 6
+PROVENANCE_CLUSTER_VERSION: Final = 6
 
 _START_TERMS_CLUSTER_VERSION: Final = 5
 _NAMESAKES_SHOWN_MAX: Final = 3
@@ -48,7 +48,7 @@ class Connection(NamedTuple):
     client: Client
     caller: CallerBody
     cluster: ClusterBody
-    jobs: Sequence[Job]
+    jobs: Sequence[CheckedJob]
     known: Mapping[str, JobBody]
 
     def list_known_schedules(self, name: str) -> list[ScheduleBody]:
@@ -56,12 +56,12 @@ class Connection(NamedTuple):
         known = self.known.get(to_nfc(name))
         return list_live_schedules(known) if known else []
 
-    def find_known_schedule(self, job: Job) -> ScheduleBody | None:
+    def find_known_schedule(self, job: CheckedJob) -> ScheduleBody | None:
         """Return the line's schedule as the cluster knows it, in any spelling."""
         known, own = self.list_known_schedules(job.name), identify_schedule(job.schedule)
         return next((one for one in known if identify_schedule(one.schedule) == own), None)
 
-    def register(self, job: Job) -> bool:
+    def register(self, job: CheckedJob) -> bool:
         """Tell the cluster that this machine starts a job; return whether its schedule is new.
 
         Raises:
@@ -69,7 +69,7 @@ class Connection(NamedTuple):
 
         """
         is_new = self.find_known_schedule(job) is None
-        if is_new or self.cluster.cluster_version >= ORIGINS_CLUSTER_VERSION:
+        if is_new or self.cluster.cluster_version >= PROVENANCE_CLUSTER_VERSION:
             # The request names the machine and the user of the surroundings, as a start does.
             with job.surroundings.entered():
                 start = job.options.once["schedule"]
@@ -105,11 +105,11 @@ class ClusterCheck:
         self._deadline_s = deadline_s or DEADLINE_S_DEFAULT
         self._cleanup = cleanup
         self.findings: list[Finding] = []
-        self.doubts: list[Doubt] = []
+        self.doubts: list[Finding] = []
         self.connections: list[Connection] = []
 
-    def check(self, starts: Iterable[Job | Notifier]) -> None:
-        groups: dict[str, list[Job | Notifier]] = {}
+    def check(self, starts: Iterable[CheckedJob | Notifier]) -> None:
+        groups: dict[str, list[CheckedJob | Notifier]] = {}
         for one in sorted(starts, key=lambda one: one.line.number):
             groups.setdefault(repr((one.line.user, one.settings.values)), []).append(one)
         for group in groups.values():
@@ -119,10 +119,10 @@ class ClusterCheck:
             except _REQUEST_ERRORS as error:
                 self._report_failure(group, error)
 
-    def _check_group(self, group: Sequence[Job | Notifier]) -> None:
+    def _check_group(self, group: Sequence[CheckedJob | Notifier]) -> None:
         client = self._cleanup.enter_context(create_client(group[0].settings, self._deadline_s))
         caller, cluster = client.tokens.whoami(), client.cluster.status()
-        jobs = [one for one in group if isinstance(one, Job)]
+        jobs = [one for one in group if isinstance(one, CheckedJob)]
         connection = Connection(client, caller, cluster, jobs, self._fetch_jobs(client, jobs))
         for notifier in (one for one in group if isinstance(one, Notifier)):
             self.findings += self._check_notifier(notifier, connection)
@@ -134,7 +134,7 @@ class ClusterCheck:
             self._compare_names(connection)
         self.connections.append(connection)
 
-    def _fetch_jobs(self, client: Client, jobs: Sequence[Job]) -> dict[str, JobBody]:
+    def _fetch_jobs(self, client: Client, jobs: Sequence[CheckedJob]) -> dict[str, JobBody]:
         """List the jobs below the prefix, and with one more list the lines' jobs outside it."""
         prefixes = [self._prefix] if jobs else []
         if outside := [job.name for job in jobs if not job.name.startswith(self._prefix)]:
@@ -142,7 +142,7 @@ class ClusterCheck:
         listed = (one for prefix in prefixes for one in client.jobs.list(prefix or None))
         return {to_nfc(one.resource): one for one in listed}
 
-    def _report_failure(self, group: Sequence[Job | Notifier], error: Exception) -> None:
+    def _report_failure(self, group: Sequence[CheckedJob | Notifier], error: Exception) -> None:
         first, *others = group
         text = f"in cron's environment: {explain_error(error).sentence}"
         has_own_settings = any(
@@ -212,7 +212,7 @@ def list_own_entries(
     return [entry for entry in entries if not entry.users or user in entry.users]
 
 
-def is_started_by(known: JobBody, job: Job) -> bool:
+def is_started_by(known: JobBody, job: CheckedJob) -> bool:
     """Return whether the machine and user of a line have started or registered a known job."""
     for schedule in known.schedules:
         if list_own_entries(schedule, job.machine, job.surroundings):
@@ -223,12 +223,12 @@ def is_started_by(known: JobBody, job: Job) -> bool:
     return False
 
 
-def _may_be_edit_of(job: Job, known: JobBody) -> bool:
+def _may_be_edit_of(job: CheckedJob, known: JobBody) -> bool:
     """Another team's line may have the same program, and must not get this line's runs."""
     return differ_only_in_digest(known.resource, job.name) and is_started_by(known, job)
 
 
-def _check_requirements(job: Job, connection: Connection) -> Iterator[Finding]:
+def _check_requirements(job: CheckedJob, connection: Connection) -> Iterator[Finding]:
     for lock in job.options.resources:
         if lacking := _check_right(job.line, connection.caller, lock, job.options.owner):
             yield lacking
@@ -263,7 +263,7 @@ def _allows_lock(grant: GrantBody, lock: str, owner: str | None) -> bool:
     )
 
 
-def _check_other_users(job: Job, connection: Connection) -> Iterator[Finding]:
+def _check_other_users(job: CheckedJob, connection: Connection) -> Iterator[Finding]:
     known, user = connection.find_known_schedule(job), job.surroundings.user
     if known is None or user is None:
         return
@@ -290,10 +290,10 @@ def _compare_schedules(connection: Connection) -> Iterator[Finding]:
                 yield Finding(job.line.number, "problem", text, FindingKind.OTHER_SCHEDULE)
 
 
-def _advise_on_schedule(job: Job, known: ScheduleBody, cluster_version: int) -> str:
+def _advise_on_schedule(job: CheckedJob, known: ScheduleBody, cluster_version: int) -> str:
     selection = shell_join(job.name, "--schedule", known.schedule)
     machines = [one.name for one in known.machines or ()]
-    if cluster_version < ORIGINS_CLUSTER_VERSION or not machines:
+    if cluster_version < PROVENANCE_CLUSTER_VERSION or not machines:
         return f"If no machine has that any more: gorilla job retire {selection} --reason changed"
     if job.machine in machines:
         return (
@@ -315,7 +315,7 @@ def _describe_absent_job(job: JobBody, own_machines: Collection[str]) -> str:
     return text
 
 
-def _doubt_edit(job: Job, namesakes: Sequence[JobBody]) -> Doubt:
+def _doubt_edit(job: CheckedJob, namesakes: Sequence[JobBody]) -> Finding:
     """Two lines with the same program also differ only in the digest, so the user must decide."""
     shown = " and ".join(
         f"{one.resource} ({one.description or one.schedules[0].schedule})" for one in namesakes
@@ -327,4 +327,4 @@ def _doubt_edit(job: Job, namesakes: Sequence[JobBody]) -> Doubt:
     )
     is_plain = not namesakes[1:] and job.line.command.count(job.name) == 1
     renamed = job.line.head + job.line.command.replace(job.name, namesakes[0].resource)
-    return Doubt(job.line.number, DoubtKind.EDIT, why, renamed if is_plain else "")
+    return Finding(job.line.number, "doubt", why, DoubtKind.EDIT, renamed if is_plain else "")

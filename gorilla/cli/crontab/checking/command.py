@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import click
 
 from gorilla.cli.crontab.checking.report import CheckReport, Place, check_crontab, register_jobs
-from gorilla.cli.crontab.findings import Finding
+from gorilla.cli.crontab.findings import Finding, sort_findings
 from gorilla.cli.crontab.options import (
     CRON_HELP,
     FILE_ARGUMENT,
@@ -87,8 +87,8 @@ def check(
         deadline_s=cli.given.deadline,
     ) as report:
         new_schedules, failures = register_jobs(report) if register else (0, ())
-    findings = sorted([*report.findings, *failures])
-    cli.out.show({"findings": findings})
+    findings = sort_findings([*report.findings, *failures])
+    cli.out.show({"findings": [finding.to_json() for finding in findings]})
     # Not folded like other text, because corrected lines are copied from here.
     for one in findings if cli.out.form == "table" else ():
         cli.out.write(escape_invisible(one.describe().expandtabs(1)) + "\n")
@@ -118,7 +118,7 @@ def _summarize_pass(report: CheckReport) -> str:
     counts = {"job": len(report.jobs), "notifier": len(report.notifiers)}
     checked = " and ".join(format_count(count, noun) for noun, count in counts.items() if count)
     if report.doubts:
-        lines = format_count(len({doubt.number for doubt in report.doubts}), "doubtful line")
+        lines = format_count(len({doubt.line for doubt in report.doubts}), "doubtful line")
         return f"Checked {checked}, and found {lines}."
     notes = f", but see {format_count(len(report.findings), 'note')}" if report.findings else ""
     return f"Found no problem in {checked}{notes}."

@@ -23,7 +23,7 @@ from gorilla.client.provenance import read_machine_name
 from gorilla.wire.schedules import split_zone_prefix
 
 
-class Job(NamedTuple):
+class CheckedJob(NamedTuple):
     """An invocation of ``gorilla cron`` or ``gorilla run`` whose options are valid.
 
     Attributes:
@@ -60,7 +60,7 @@ class Job(NamedTuple):
 
 def parse_job(
     line: CronLine, invocation: Invocation, surroundings: Surroundings, daemon: Daemon
-) -> Job:
+) -> CheckedJob:
     """Parse the invocation as ``gorilla`` would.
 
     Raises:
@@ -91,7 +91,7 @@ def parse_job(
         arguments = _add_zone_of_variable(arguments, surroundings)
         with surroundings.entered():
             options = build_run_job(cli, arguments).options
-    job = Job(line, invocation, surroundings, settings, options, machine)
+    job = CheckedJob(line, invocation, surroundings, settings, options, machine)
     if job.schedule:
         _require_zone_of_daemon(job, daemon, is_stated=is_zone_stated)
     return job
@@ -142,7 +142,7 @@ def _add_zone_of_variable(arguments: RunArguments, surroundings: Surroundings) -
     return replace(arguments, time_zone=name_zone(surroundings.environment.get("TZ")))
 
 
-def _require_zone_of_daemon(job: Job, daemon: Daemon, *, is_stated: bool) -> None:
+def _require_zone_of_daemon(job: CheckedJob, daemon: Daemon, *, is_stated: bool) -> None:
     try:
         zone = find_zone(daemon, job.line.variables) or name_zone(None)
     except CommandError:

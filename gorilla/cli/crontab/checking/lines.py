@@ -9,7 +9,7 @@ from typing import Final
 
 import click
 
-from gorilla.cli.crontab.checking.jobs import Job, parse_job
+from gorilla.cli.crontab.checking.jobs import CheckedJob, parse_job
 from gorilla.cli.crontab.checking.notifiers import (
     Notifier,
     check_notifier_output,
@@ -73,10 +73,10 @@ class LineCheck:
         self._finder = finder
         self._is_installed = is_installed
         self._possible_path = find_possible_path(self._cron)
-        self._first_jobs: dict[Hashable, Job] = {}
+        self._first_jobs: dict[Hashable, CheckedJob] = {}
         """The first job with each name and schedule, and with each name and command."""
         self._warnings: set[str] = set()
-        self.jobs: list[Job] = []
+        self.jobs: list[CheckedJob] = []
         self.notifiers: list[Notifier] = []
         self.names: set[str] = set()
 
@@ -225,7 +225,7 @@ class LineCheck:
         inherited = os.environ.get(name) if self._cron is Cron.SUPERCRONIC else None
         return surroundings.environment.get(name) not in {None, "", inherited}
 
-    def _find_clash(self, job: Job) -> str:
+    def _find_clash(self, job: CheckedJob) -> str:
         """Return why the job can't share its name with an earlier line, or ""."""
         if not job.schedule:
             return ""
@@ -240,7 +240,7 @@ class LineCheck:
             return f"line {rival.line.number} has the same name and command; rename one of them"
         return ""
 
-    def _search_for_line(self, job: Job) -> str:
+    def _search_for_line(self, job: CheckedJob) -> str:
         """Search as ``gorilla cron`` will, if the line must be in its place already."""
         if job.invocation.subcommand != "cron" or "--schedule" in job.invocation.options:
             return ""
@@ -256,7 +256,7 @@ class LineCheck:
         return ""
 
 
-def _identify_work(job: Job) -> object:
+def _identify_work(job: CheckedJob) -> object:
     return job.invocation.work, job.line.user, list_variables(job.line, job.invocation)
 
 

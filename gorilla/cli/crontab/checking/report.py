@@ -7,16 +7,15 @@ from typing import NamedTuple
 
 from gorilla.cli.crontab.checking.cluster import ClusterCheck, Connection
 from gorilla.cli.crontab.checking.files import check_syntax, check_system_file, describe_limits
-from gorilla.cli.crontab.checking.jobs import Job
+from gorilla.cli.crontab.checking.jobs import CheckedJob
 from gorilla.cli.crontab.checking.lines import LineCheck
 from gorilla.cli.crontab.checking.notifiers import Notifier
 from gorilla.cli.crontab.converting.doubts import (
-    Doubt,
     advise_once,
     find_doubts,
     note_lenient_curls,
 )
-from gorilla.cli.crontab.findings import Finding, FindingKind
+from gorilla.cli.crontab.findings import Finding, FindingKind, sort_findings
 from gorilla.cli.crontab.reading.daemon import Daemon
 from gorilla.cli.crontab.reading.lines import Cron, Crontab
 from gorilla.cli.crontab.reading.own_line import OwnLineFinder
@@ -37,8 +36,8 @@ class CheckReport(NamedTuple):
     """The result of a check.
 
     Attributes:
-        findings: All results in the order of the lines. Each doubt is a note of the kind DOUBT.
-        doubts: The same doubts, with their better lines.
+        findings: All results in the order of the lines. Only a line's first doubt has a remedy.
+        doubts: The same doubts, all with their remedies and better lines.
         jobs: The jobs whose options are valid.
         notifiers: The notifiers whose options are valid.
         names: The names of all jobs, including those that could not be checked.
@@ -47,8 +46,8 @@ class CheckReport(NamedTuple):
     """
 
     findings: Sequence[Finding]
-    doubts: Sequence[Doubt]
-    jobs: Sequence[Job]
+    doubts: Sequence[Finding]
+    jobs: Sequence[CheckedJob]
     notifiers: Sequence[Notifier]
     names: frozenset[str]
     connections: Sequence[Connection]
@@ -93,8 +92,7 @@ def check_crontab(
     findings += lines.check_lines(refused)
     advised = {finding.line for finding in findings if finding.grade == "problem"}
     if on_curl := note_lenient_curls(crontab, crontab.jobs, daemon.cron):
-        number, text = on_curl
-        findings.append(Finding(number, "note", text, FindingKind.CURL))
+        findings.append(on_curl)
     with ExitStack() as cleanup:
         cluster = ClusterCheck(
             crontab, lines.names, prefix=prefix, cron=cron, deadline_s=deadline_s, cleanup=cleanup
@@ -102,10 +100,9 @@ def check_crontab(
         cluster.check([*lines.jobs, *lines.notifiers])
         doubts = sorted([*find_doubts(crontab, daemon.cron, prefix=prefix), *cluster.doubts])
         findings += cluster.findings
-        for doubt in advise_once(doubts, advised):
-            findings.append(Finding(doubt.number, "note", doubt.text, FindingKind.DOUBT))
+        findings += advise_once(doubts, advised)
         yield CheckReport(
-            findings=sorted(set(findings)),
+            findings=sort_findings(set(findings)),
             doubts=doubts,
             jobs=lines.jobs,
             notifiers=lines.notifiers,
@@ -115,9 +112,9 @@ def check_crontab(
 
 
 def register_jobs(report: CheckReport, *, despite_findings: bool = False) -> Registration:
-    """Register the scheduled jobs; by default, only those whose lines have nothing but notes."""
+    """Register the scheduled jobs; by default, only those whose lines have passed the check."""
     findings = () if despite_findings else report.findings
-    excluded = {one.line for one in findings if one.grade != "note"}
+    excluded = {one.line for one in findings if one.grade in {"problem", "unchecked"}}
     new_schedules, failures = 0, list[Finding]()
     for connection in report.connections:
         jobs = [job for job in connection.jobs if job.schedule and job.line.number not in excluded]
@@ -127,7 +124,7 @@ def register_jobs(report: CheckReport, *, despite_findings: bool = False) -> Reg
     return Registration(new_schedules, failures)
 
 
-def _register_at(connection: Connection, jobs: Sequence[Job]) -> Registration:
+def _register_at(connection: Connection, jobs: Sequence[CheckedJob]) -> Registration:
     new_schedules, failures = set(), []
     remaining = iter(jobs)
     for job in remaining:

@@ -9,6 +9,7 @@ import click
 
 from gorilla.cli.crontab.converting.conversion import Conversion, convert_crontab
 from gorilla.cli.crontab.converting.doubts import advise_once
+from gorilla.cli.crontab.findings import FindingKind
 from gorilla.cli.crontab.options import (
     CRON_HELP,
     FILE_ARGUMENT,
@@ -116,12 +117,12 @@ def convert(
 def _report_lines(cli: CliState, parsed: Crontab, result: Conversion) -> None:
     for flaw in parsed.flaws:
         cli.out.warn(f"the crontab has {flaw}, which cron misreads. The output is mended.")
-    messages = [
-        (note.number, f"{' is left alone' if note.is_left else ''}: {note.text}.", "")
-        for note in result.notes
-    ]
+    messages = []
+    for note in result.notes:
+        state = " is left alone" if note.kind is FindingKind.UNCONVERTED else ""
+        messages.append((note.line, f"{state}: {note.text}.", ""))
     doubts = advise_once(result.doubts)
-    messages += ((doubt.number, f" is doubtful: {doubt.text}", "warn") for doubt in doubts)
+    messages += ((doubt.line, f" is doubtful: {doubt.full_text}", "warn") for doubt in doubts)
     for number, text, style in sorted(messages, key=lambda message: message[0]):
         cli.out.say(f"line {number}{text}", style)
 
@@ -129,7 +130,7 @@ def _report_lines(cli: CliState, parsed: Crontab, result: Conversion) -> None:
 def _report_totals(cli: CliState, parsed: Crontab, result: Conversion) -> None:
     total = format_count(len(parsed.jobs) + len(parsed.malformed), "line")
     cli.out.say(f"Converted {result.converted} of {total}; nothing was installed.")
-    if doubtful := {doubt.number for doubt in result.doubts if doubt.can_be_accepted}:
+    if doubtful := {doubt.line for doubt in result.doubts if doubt.can_be_accepted}:
         cli.out.say(
             f"Decide about {format_count(len(doubtful), 'doubtful line')}: write a better line, or "
             f"put `{ACCEPT_MARK}` above the line, or `{LOCAL_MARK}` above the original.",

@@ -4,16 +4,15 @@ import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from gorilla.cli.crontab.converting.converted_lines import JobLine
+from gorilla.cli.crontab.converting.converted_lines import ConvertedLine
 from gorilla.cli.crontab.converting.doubts import (
-    Doubt,
-    DoubtKind,
     judge_jobs,
     note_lenient_curls,
-    parse_job_lines,
+    parse_converted_lines,
 )
 from gorilla.cli.crontab.converting.log_redirections import may_switch_user
 from gorilla.cli.crontab.converting.wrapping import LineWrapper, NewJob, UnconvertibleError
+from gorilla.cli.crontab.findings import DoubtKind, Finding, FindingKind
 from gorilla.cli.crontab.reading.invocations import find_notifier, is_notifier
 from gorilla.cli.crontab.reading.lines import Cron, CronLine, Crontab, explain_malformed_line
 from gorilla.cli.crontab.reading.marks import (
@@ -52,14 +51,6 @@ class Decisions(NamedTuple):
     local: Collection[int] = ()
 
 
-class Note(NamedTuple):
-    """What a user should know about a line. ``is_left`` means that the line was not converted."""
-
-    number: int
-    text: str
-    is_left: bool = False
-
-
 class Conversion(NamedTuple):
     """A whole crontab, and what to say about it, by the numbers of the input's lines.
 
@@ -75,9 +66,9 @@ class Conversion(NamedTuple):
 
     text: str
     converted: int
-    notes: list[Note]
-    doubts: list[Doubt]
-    settled: list[Doubt]
+    notes: list[Finding]
+    doubts: list[Finding]
+    settled: list[Finding]
     logging: int
 
 
@@ -141,13 +132,13 @@ class _Draft:
         self._lines = {line.number: line for line in crontab.jobs}
         self._new: set[int] = set()
         self._kept: set[int] = set()
-        self._notes = [
-            Note(number, explain_malformed_line(crontab.lines[number - 1]), is_left=True)
-            for number in crontab.malformed
-        ]
+        self._notes: list[Finding] = []
+        for number in crontab.malformed:
+            reason = explain_malformed_line(crontab.lines[number - 1])
+            self._notes.append(Finding(number, "note", reason, FindingKind.UNCONVERTED))
 
     def leave(self, line: CronLine, reason: str) -> None:
-        self._notes.append(Note(line.number, reason, is_left=True))
+        self._notes.append(Finding(line.number, "note", reason, FindingKind.UNCONVERTED))
 
     def keep_converted(self, line: CronLine) -> None:
         self._kept.add(line.number)
@@ -165,7 +156,9 @@ class _Draft:
             if path != PROGRAM:
                 command = line.command[: word.start] + path + line.command[word.end :]
                 self._lines[line.number] = line._replace(command=command)
-                self._notes.append(Note(line.number, "the notifier now has the path of gorilla"))
+                self._notes.append(
+                    Finding(line.number, "note", "the notifier now has the path of gorilla")
+                )
                 return
         self.leave(line, "a notifier has its own lock, and must also run while the cluster is away")
 
@@ -180,28 +173,31 @@ class _Draft:
     def finish(self, decisions: Decisions) -> Conversion:
         self._apply_marks(decisions)
         jobs, doubts = self._judge()
-        settled: list[Doubt] = []
+        settled: list[Finding] = []
         for _ in range(_REWRITES_MAX if decisions.writes_certain else 0):
-            chosen = {x.number: x for x in reversed(doubts) if x.better and x.is_certain}
+            chosen = {
+                doubt.line: doubt for doubt in reversed(doubts) if doubt.better and doubt.is_certain
+            }
             if not chosen:
                 break
             for doubt in chosen.values():
-                self._replace(doubt.number, doubt.better)
+                self._replace(doubt.line, doubt.better)
             settled += chosen.values()
             jobs, doubts = self._judge()
         new = [job for job in jobs if job.original]
-        doubtful = {doubt.number for doubt in doubts}
+        doubtful = {doubt.line for doubt in doubts}
         for job in new:
             texts = _point_out(job, is_doubtful=job.line.number in doubtful)
-            self._notes += (Note(job.line.number, text) for text in texts)
+            self._notes += (Finding(job.line.number, "note", text) for text in texts)
         if on_curl := note_lenient_curls(self._crontab, self._lines.values(), self._cron):
-            self._notes.append(Note(*on_curl))
+            self._notes.append(on_curl)
         for line in self._crontab.jobs:
             if line.number in self._kept and self._lines[line.number] == line:
                 self.leave(line, "it already uses gorilla")
         logging = sum("--log" in job.invocation.options for job in new)
         text = "".join(f"{text}\n" for text in self._list_texts())
-        return Conversion(text, len(new), sorted(self._notes), doubts, sorted(settled), logging)
+        settled.sort(key=lambda doubt: (doubt.line, doubt.kind, doubt.text))
+        return Conversion(text, len(new), sorted(self._notes), doubts, settled, logging)
 
     def _apply_marks(self, decisions: Decisions) -> None:
         for job in self._parse_jobs() if decisions.local or decisions.accepted else ():
@@ -213,17 +209,17 @@ class _Draft:
             elif number in decisions.accepted and not is_accepted(self._crontab, job.line):
                 self.marks[number] = ACCEPT_MARK
 
-    def _parse_jobs(self) -> list[JobLine]:
+    def _parse_jobs(self) -> list[ConvertedLine]:
         lines = {number: self._lines[number] for number in sorted(self._new | self._kept)}
-        return parse_job_lines(self._crontab, lines, self._new, self._cron, self._find_bash)
+        return parse_converted_lines(self._crontab, lines, self._new, self._cron, self._find_bash)
 
-    def _judge(self) -> tuple[list[JobLine], list[Doubt]]:
+    def _judge(self) -> tuple[list[ConvertedLine], list[Finding]]:
         jobs = self._parse_jobs()
         doubts = judge_jobs(self._crontab._replace(jobs=tuple(self._lines.values())), jobs)
         return jobs, [
             doubt
             for doubt in doubts
-            if not (self.marks.get(doubt.number) == ACCEPT_MARK and doubt.can_be_accepted)
+            if not (self.marks.get(doubt.line) == ACCEPT_MARK and doubt.can_be_accepted)
         ]
 
     def _replace(self, number: int, whole: str) -> None:
@@ -242,7 +238,7 @@ class _Draft:
                 yield text
 
 
-def _point_out(job: JobLine, *, is_doubtful: bool) -> Iterator[str]:
+def _point_out(job: ConvertedLine, *, is_doubtful: bool) -> Iterator[str]:
     """Yield what a user should know about a newly converted line, but needn't decide."""
     has_input = (job.cron or Cron.DEBIAN).has_input and job.line.split_command()[1]
     if has_input and not (job.frame and "#" in job.frame.after):

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.converting.unwrapping import InexactError, remove_invocation
+from gorilla.cli.crontab.findings import DoubtKind, Finding
 from gorilla.cli.crontab.reading.invocations import Invocation, find_invocations
 from gorilla.cli.crontab.reading.job_names import SHELL_PATTERN
 from gorilla.cli.crontab.reading.lines import (
@@ -28,14 +29,6 @@ HOME: Final = "/~"
 _ONCE_OPTIONS: Final = frozenset({"--schedule", "--once-per", "--once-for"})
 _LITERAL_PATTERN: Final = r"""("(?:\\.|[^"\\])*"|\$')|'[^']*'|\\."""
 _RUNNER_PATTERN: Final = r"[ \t]+(?:-c|--command|--)[ \t]+$"
-
-
-class Objection(NamedTuple):
-    """What a rule has found; the fields are those of a doubt."""
-
-    why: str
-    better: str = ""
-    is_certain: bool = False
 
 
 class Work(NamedTuple):
@@ -69,7 +62,7 @@ class _Frame(NamedTuple):
     after: str
 
 
-class JobLine(NamedTuple):
+class ConvertedLine(NamedTuple):
     """A line with a job that runs on one machine.
 
     Attributes:
@@ -105,7 +98,12 @@ class JobLine(NamedTuple):
         same_text = self.line.with_shell_text(self.line.shell_text())
         return is_literal and (bool(self.cron) or same_text == self.line.head + self.line.command)
 
-    def list_inner_jobs(self) -> Iterator["JobLine"]:
+    def build_doubt(
+        self, kind: DoubtKind, why: str, better: str = "", *, is_certain: bool = False
+    ) -> Finding:
+        return Finding(self.line.number, "doubt", why, kind, better, is_certain)
+
+    def list_inner_jobs(self) -> Iterator["ConvertedLine"]:
         """Yield this job, and the job with each line that it gives to ``sh -c`` as its work."""
         yield self
         for command in self.work.commands:
@@ -165,9 +163,9 @@ class JobLine(NamedTuple):
         return "" if is_refused or size > self._reader.command_bytes_max else whole
 
 
-def parse_job_line(
+def parse_converted_line(
     line: CronLine, cron: Cron | None, bash: str, original: CronLine | None = None
-) -> JobLine | None:
+) -> ConvertedLine | None:
     """Return the line's job, or None if the line doesn't run something once for all machines."""
     found = find_invocations(line, cron)
     once = (one for one in found if one.subcommand == "cron" or one.options.keys() & _ONCE_OPTIONS)
@@ -186,7 +184,7 @@ def parse_job_line(
     # Whatever a better line added to the work would be a part of the comment.
     has_comment = "#" in work.text[work.commands[-1].operator_at :]
     frame = None if found[1:] or has_comment else frame
-    return JobLine(line, cron, invocation, work, frame, original, bash)
+    return ConvertedLine(line, cron, invocation, work, frame, original, bash)
 
 
 def parse_work(text: str, line: CronLine, shell: str, flags: str = "") -> Work | None:

@@ -5,11 +5,12 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
-from gorilla.cli.crontab.converting.converted_lines import JobLine, Objection, Work, parse_work
+from gorilla.cli.crontab.converting.converted_lines import ConvertedLine, Work, parse_work
 from gorilla.cli.crontab.converting.curl_rules import is_lenient_curl, list_pings
+from gorilla.cli.crontab.findings import DoubtKind, Finding
 from gorilla.cli.crontab.reading.line_guards import (
     PIPES,
-    find_guard,
+    find_line_guard,
     is_test,
     join_words,
     split_pipelines,
@@ -50,7 +51,7 @@ _DIALECT_PROGRAMS: Final = frozenset(
 _CONTINUING_KEYWORDS: Final = frozenset({"then", "elif", "else", "do"})
 
 
-def find_hiding_pipeline(job: JobLine) -> Objection | None:
+def find_hiding_pipeline(job: ConvertedLine) -> Finding | None:
     """Without pipefail, a pipeline succeeds whenever its last command does."""
     work = job.work
     hiding = [one for one in _list_pipelines(work) if any(map(_is_work, one[:-1]))]
@@ -61,18 +62,32 @@ def find_hiding_pipeline(job: JobLine) -> Objection | None:
     better = job.write_with_pipefail(work.text)
     if not better:
         remedy = "use bash -o pipefail" if job.bash else "install bash for its -o pipefail"
-        return Objection(f"{why}; {remedy}, or write to a file and join the commands with &&")
+        return job.build_doubt(
+            DoubtKind.PIPELINE, f"{why}; {remedy}, or write to a file and join the commands with &&"
+        )
     others = set(work.commands).difference(*hiding)
     if any(one.operator in PIPES for one in others) or _has_substituted_pipe(work):
-        return Objection(f"{why}. Check that pipefail also suits the line's other pipes", better)
+        return job.build_doubt(
+            DoubtKind.PIPELINE,
+            f"{why}. Check that pipefail also suits the line's other pipes",
+            better,
+        )
     if any(_decides_on_later_work(work, pipeline) for pipeline in hiding):
-        return Objection(f"{why}. Check that the rest of the line may see that failure", better)
+        return job.build_doubt(
+            DoubtKind.PIPELINE,
+            f"{why}. Check that the rest of the line may see that failure",
+            better,
+        )
     if not (job.is_rewritten_exactly and _means_the_same_to_bash(job)):
-        return Objection(f"{why}. Check that bash reads the line as {work.shell} does", better)
-    return Objection(why, better, is_certain=True)
+        return job.build_doubt(
+            DoubtKind.PIPELINE,
+            f"{why}. Check that bash reads the line as {work.shell} does",
+            better,
+        )
+    return job.build_doubt(DoubtKind.PIPELINE, why, better, is_certain=True)
 
 
-def find_filter(job: JobLine) -> Objection | None:
+def find_filter(job: ConvertedLine) -> Finding | None:
     """Some commands fail although all is well, so neither of a pipeline's exit codes is right."""
     for pipeline in _list_pipelines(job.work):
         needs_pipefail = job.work.has_pipefail or any(map(_is_work, pipeline[:-1]))
@@ -84,16 +99,17 @@ def find_filter(job: JobLine) -> Objection | None:
                 f"{_name(matcher)} can exit with 1 although the work succeeded, and another "
                 "machine may then repeat the run"
             )
-            return Objection(why, _tolerate_matchers(job))
+            return job.build_doubt(DoubtKind.FILTER, why, _tolerate_matchers(job))
         if stages[1:] and (early := next(filter(_ends_early, stages), None)):
-            return Objection(
+            return job.build_doubt(
+                DoubtKind.FILTER,
                 f"{_name(early)} can make a good run fail with pipefail, and without it the "
-                "pipeline hides failures; write to a file, and join the commands with &&"
+                "pipeline hides failures; write to a file, and join the commands with &&",
             )
     return None
 
 
-def find_hiding_fallback(job: JobLine) -> Objection | None:
+def find_hiding_fallback(job: ConvertedLine) -> Finding | None:
     """After ``WORK || FALLBACK``, the exit code is the fallback's."""
     work, commands = job.work, _list_guarded(job.work)
     for at, fallback in _list_fallbacks(commands):
@@ -106,7 +122,9 @@ def find_hiding_fallback(job: JobLine) -> Objection | None:
         why = f"after ||, a failure of {_name(failed)} counts as a success"
         has_case = any(one.program == "case" for one in commands)
         better = _pass_on_failure(work, commands[at], fallback)
-        return Objection(why, "" if has_case else job.write(_tolerate_pings(job, better)))
+        return job.build_doubt(
+            DoubtKind.LAST_COMMAND, why, "" if has_case else job.write(_tolerate_pings(job, better))
+        )
     return None
 
 
@@ -133,7 +151,7 @@ def _pass_on_failure(work: Work, failed: SimpleCommand, fallback: Sequence[Simpl
     return trim_end(f"{trim_end(head)} {tail}")
 
 
-def find_hiding_sequence(job: JobLine) -> Objection | None:
+def find_hiding_sequence(job: ConvertedLine) -> Finding | None:
     """After ``WORK; OTHER``, and after a loop, the exit code is the last command's."""
     work = job.work
     if work.stops_at_errors or re.search(r"\$\?.*\bexit +(?!0\b)[\"$\d]", work.text):
@@ -146,17 +164,19 @@ def find_hiding_sequence(job: JobLine) -> Objection | None:
     reads_code = "$?" in work.text[last.operator_at :]
     is_nested = any(one.level or one.operator == "||" for one in work.commands)
     if last.level or (is_nested and not reads_code):
-        return Objection(f"{why}; add `|| exit` to the command")
+        return job.build_doubt(DoubtKind.LAST_COMMAND, f"{why}; add `|| exit` to the command")
     steps = _list_steps(work.commands)
     later = [one for one in steps if one.operator_at > last.operator_at]
     if reads_code or not later:
         better = _save_exit_code(work, last)
     else:
         better = _chain_commands(work, last, later[-1])
-    return Objection(why, better and job.write(_tolerate_pings(job, better)))
+    return job.build_doubt(
+        DoubtKind.LAST_COMMAND, why, better and job.write(_tolerate_pings(job, better))
+    )
 
 
-def has_lenient_curl(job: JobLine) -> bool:
+def has_lenient_curl(job: ConvertedLine) -> bool:
     """Return whether a step of the job is a ``curl`` that succeeds on any HTTP status."""
     for inner in job.list_inner_jobs():
         if any(map(is_lenient_curl, _list_steps(_list_guarded(inner.work)))):
@@ -164,14 +184,18 @@ def has_lenient_curl(job: JobLine) -> bool:
     return False
 
 
-def find_background(job: JobLine) -> Objection | None:
+def find_background(job: ConvertedLine) -> Finding | None:
     """The shell doesn't wait for the exit code of a command before ``&``."""
     work = job.work
     detached = [one for one in work.commands if one.operator == "&"]
     if detached and not re.search(r"\bwait\s+\"?\$", work.text):
         is_last = not detached[1:] and not work.text[detached[0].operator_at + 1 :].strip()
         better = job.write(trim_end(work.text[: detached[0].operator_at])) if is_last else ""
-        return Objection("a failure of the work in the background (&) counts as a success", better)
+        return job.build_doubt(
+            DoubtKind.BACKGROUND,
+            "a failure of the work in the background (&) counts as a success",
+            better,
+        )
     both = [one for command in work.commands for one in command.redirections if one[0][0] == "&"]
     if not both or work.shell in {"bash", "zsh"}:
         return None
@@ -180,7 +204,7 @@ def find_background(job: JobLine) -> Objection | None:
         head = trim_end(better[: file.start].rstrip().removesuffix(operator))
         better = f"{head} {operator[1:]} {better[file.start : file.end]} 2>&1{better[file.end :]}"
     why = "dash reads &> as &, so the job runs in the background, and its failure is hidden"
-    return Objection(why, job.write(better))
+    return job.build_doubt(DoubtKind.BACKGROUND, why, job.write(better))
 
 
 def _save_exit_code(work: Work, last: SimpleCommand) -> str:
@@ -209,7 +233,7 @@ def _chain_commands(work: Work, first: SimpleCommand, final: SimpleCommand) -> s
     return text
 
 
-def _tolerate_pings(job: JobLine, text: str) -> str:
+def _tolerate_pings(job: ConvertedLine, text: str) -> str:
     """Return the text in which a monitor that is down can't fail the steps before ``&& PING``."""
     work = parse_work(text, job.line, job.work.shell)
     commands = work.commands if work else ()
@@ -242,7 +266,7 @@ def _list_steps(commands: Sequence[SimpleCommand]) -> list[SimpleCommand]:
 
 def _list_guarded(work: Work) -> Sequence[SimpleCommand]:
     """Return the commands after the guard, whose exit codes are about the work."""
-    guard = find_guard(work.commands)
+    guard = find_line_guard(work.commands)
     return work.commands[guard.work_at :] if guard else work.commands
 
 
@@ -344,7 +368,7 @@ def _ends_early(command: SimpleCommand) -> bool:
     return is_quiet_grep or re.fullmatch(_EARLY_EXIT_PATTERN, join_words(command)) is not None
 
 
-def _tolerate_matchers(job: JobLine) -> str:
+def _tolerate_matchers(job: ConvertedLine) -> str:
     """Return the line with pipefail, in which exit code 1 of ``grep`` and ``diff`` is a success."""
     text, commands = job.work.text, _list_guarded(job.work)
     if any(_ends_early(one) for one in commands):
@@ -363,7 +387,7 @@ def _has_substituted_pipe(work: Work) -> bool:
     return any(not word.is_known and re.search(r"(?:\$\(|`).*\|", word.text) for word in words)
 
 
-def _means_the_same_to_bash(job: JobLine) -> bool:
+def _means_the_same_to_bash(job: ConvertedLine) -> bool:
     work = job.work
     if work.shell == "bash":
         return True

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from gorilla.cli.crontab.converting.converted_lines import HOME, JobLine, Objection
+from gorilla.cli.crontab.converting.converted_lines import HOME, ConvertedLine
+from gorilla.cli.crontab.findings import DoubtKind, Finding
 from gorilla.cli.crontab.reading.job_names import TASK_RUNNERS, make_stem
 from gorilla.cli.crontab.reading.programs import SETUP_PROGRAMS, unwrap_programs
 from gorilla.cli.crontab.reading.shell_words import SimpleCommand
@@ -30,15 +31,15 @@ _INTERPRETER_PATTERN: Final = r"(?:(?:ba|da|k|z)?sh|php|python|perl|ruby|node|Rs
 class _Use(NamedTuple):
     """A job's use of a path; ``is_written`` is false if the line doesn't show that."""
 
-    job: JobLine
+    job: ConvertedLine
     path: str
     program: str
     is_written: bool
 
 
-def find_shared_locks(jobs: Sequence[JobLine]) -> Iterator[tuple[JobLine, Objection]]:
+def find_shared_locks(jobs: Sequence[ConvertedLine]) -> Iterator[Finding]:
     """A lock file keeps jobs apart only on one machine."""
-    holders: dict[str, dict[int, JobLine]] = defaultdict(dict)
+    holders: dict[str, dict[int, ConvertedLine]] = defaultdict(dict)
     for job in jobs:
         for path in _list_lock_files(job):
             holders[path][job.line.number] = job
@@ -48,7 +49,7 @@ def find_shared_locks(jobs: Sequence[JobLine]) -> Iterator[tuple[JobLine, Object
             yield from _propose_lock(path, sharing)
 
 
-def _propose_lock(path: str, jobs: Sequence[JobLine]) -> Iterator[tuple[JobLine, Objection]]:
+def _propose_lock(path: str, jobs: Sequence[ConvertedLine]) -> Iterator[Finding]:
     """Yield the lines of the jobs with one more lock, which is named after their lock file."""
     first, second, *_ = jobs
     prefix = first.name[: first.name.rfind("/") + 1]
@@ -60,10 +61,12 @@ def _propose_lock(path: str, jobs: Sequence[JobLine]) -> Iterator[tuple[JobLine,
             "now run at once on different machines"
         )
         if lock not in _list_locks(job):
-            yield job, Objection(why, job.write_with_option(f"--and {lock}"))
+            yield job.build_doubt(
+                DoubtKind.SHARED_LOCK, why, job.write_with_option(f"--and {lock}")
+            )
 
 
-def find_shared_paths(jobs: Sequence[JobLine]) -> Iterator[tuple[JobLine, Objection]]:
+def find_shared_paths(jobs: Sequence[ConvertedLine]) -> Iterator[Finding]:
     """A file that one job writes is on another machine when the next job reads it."""
     uses = [use for job in jobs for use in _list_uses(job)]
     writers: dict[str, dict[int, _Use]] = defaultdict(dict)
@@ -82,17 +85,17 @@ def find_shared_paths(jobs: Sequence[JobLine]) -> Iterator[tuple[JobLine, Object
                 "run on another machine. Join the two commands with && in one line, unless all "
                 "machines share that storage"
             )
-            yield use.job, Objection(why)
+            yield use.job.build_doubt(DoubtKind.SHARED_PATH, why)
         readers[use.path].setdefault(use.program, use)
 
 
-def _list_locks(job: JobLine) -> set[str]:
+def _list_locks(job: ConvertedLine) -> set[str]:
     """Return the job's name, and its locks from ``--and``."""
     words = [part for word in job.invocation.arguments for part in word.text.split("=", 1)]
     return {job.name, *(value for option, value in pairwise(words) if option == "--and")}
 
 
-def _list_commands(job: JobLine) -> Iterator[tuple[SimpleCommand, str]]:
+def _list_commands(job: ConvertedLine) -> Iterator[tuple[SimpleCommand, str]]:
     """Yield each command of the job, with its working directory."""
     directory = HOME
     inner = (command for one in job.list_inner_jobs() for command in one.work.commands)
@@ -102,14 +105,14 @@ def _list_commands(job: JobLine) -> Iterator[tuple[SimpleCommand, str]]:
         yield command, directory
 
 
-def _list_log_redirections(job: JobLine) -> Iterator[SimpleCommand]:
+def _list_log_redirections(job: ConvertedLine) -> Iterator[SimpleCommand]:
     """Yield ``--log FILE`` as the redirection that it replaces."""
     if log := job.invocation.options.get("--log"):
         file = log._replace(text=re.sub(r"^\$(?:HOME\b|\{HOME\})", HOME, log.text))
         yield SimpleCommand((), ((">>", file),), operator="", depth=0)
 
 
-def _list_lock_files(job: JobLine) -> Iterator[str]:
+def _list_lock_files(job: ConvertedLine) -> Iterator[str]:
     for command, directory in _list_commands(job):
         for program, *words in unwrap_programs(command.arguments):
             if re.fullmatch(r"(?:.*/)?(?:flock|setlock|lckdo|lockf|lockrun)", program.text):
@@ -122,7 +125,7 @@ def _list_lock_files(job: JobLine) -> Iterator[str]:
                 yield _resolve(directory, target.text)
 
 
-def _list_uses(job: JobLine) -> Iterator[_Use]:
+def _list_uses(job: ConvertedLine) -> Iterator[_Use]:
     locks = set(_list_lock_files(job))
     for command, directory in _list_commands(job):
         program, named = _list_named_paths(command)

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from gorilla.cli.crontab.converting.log_redirections import find_log
 from gorilla.cli.crontab.reading.invocations import find_invocations, may_use_gorilla
 from gorilla.cli.crontab.reading.job_names import SHELL_PATTERN, propose_name
-from gorilla.cli.crontab.reading.line_guards import find_guard
+from gorilla.cli.crontab.reading.line_guards import find_line_guard
 from gorilla.cli.crontab.reading.lines import (
     DEFAULT_SHELL,
     Cron,
@@ -34,7 +34,7 @@ class NewJob(NamedTuple):
 
     line: CronLine
     name: str
-    has_guard: bool
+    has_line_guard: bool
 
 
 class UnconvertibleError(ValueError):
@@ -77,9 +77,9 @@ class LineWrapper:
         # Otherwise the lock would be released while the work goes on.
         options = ["--wait-all"] if _runs_in_background(line, commands) else []
         if self._choose_options:
-            guard = find_guard(commands)
-            has_guard = guard is not None and guard.may_differ
-            options += map(shell_quote, self._choose_options(NewJob(line, name, has_guard)))
+            guard = find_line_guard(commands)
+            has_line_guard = guard is not None and guard.may_differ
+            options += map(shell_quote, self._choose_options(NewJob(line, name, has_line_guard)))
         start = " ".join([self._find_gorilla(line), "cron", name, *options])
         command = f"{start} -c {quote_line(job)}{rest}"
         bytes_max = min(cron.command_bytes_max for cron in self._crons)

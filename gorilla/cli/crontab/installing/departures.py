@@ -9,12 +9,12 @@ from typing import NamedTuple
 from gorilla.cli.crontab.checking.cluster import (
     ABSENT_JOBS_MAX,
     DEADLINE_S_DEFAULT,
-    ORIGINS_CLUSTER_VERSION,
+    PROVENANCE_CLUSTER_VERSION,
     list_own_entries,
 )
 from gorilla.cli.crontab.checking.report import CheckReport
 from gorilla.cli.crontab.clients import create_client
-from gorilla.cli.crontab.converting.converted_lines import parse_job_line
+from gorilla.cli.crontab.converting.converted_lines import parse_converted_line
 from gorilla.cli.crontab.installing.draft import list_job_names
 from gorilla.cli.crontab.installing.sharing import join_names, name_machines
 from gorilla.cli.crontab.options import PREFIX_DEFAULT
@@ -54,7 +54,7 @@ class Starter(NamedTuple):
 
     @property
     def can_leave(self) -> bool:
-        return self.cluster.cluster_version >= ORIGINS_CLUSTER_VERSION
+        return self.cluster.cluster_version >= PROVENANCE_CLUSTER_VERSION
 
     def is_expected_by(self, schedule: ScheduleBody) -> bool:
         """Return whether the cluster attributes a schedule to this user's ``gorilla cron``."""
@@ -215,7 +215,7 @@ def _find_known_prefixes(crontabs: Sequence[Crontab], names: Iterable[str]) -> s
 
 def _list_derived_prefixes(lines: Iterable[CronLine]) -> Iterator[str]:
     for line in lines:
-        job = parse_job_line(line, None, bash="")
+        job = parse_converted_line(line, None, bash="")
         prefix = find_derived_prefix(job.name, job.work.commands) if job else None
         if prefix is not None:
             yield to_nfc(prefix)

@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from gorilla.cli.crontab.converting.conversion import Conversion, Decisions, Note, convert_crontab
-from gorilla.cli.crontab.converting.doubts import Doubt
+from gorilla.cli.crontab.converting.conversion import Conversion, Decisions, convert_crontab
 from gorilla.cli.crontab.converting.machine_rules import find_shortest_interval_s
 from gorilla.cli.crontab.converting.wrapping import NewJob
+from gorilla.cli.crontab.findings import Finding, FindingKind
 from gorilla.cli.crontab.installing.descriptions import add_description, read_comment
 from gorilla.cli.crontab.installing.notifier import NotifierOptions
 from gorilla.cli.crontab.options import PREFIX_DEFAULT, is_plain_prefix
@@ -37,9 +37,9 @@ class Draft(NamedTuple):
 
     crontab: Crontab
     source_numbers: Mapping[int, int]
-    doubts: Sequence[Doubt] = ()
-    settled: Sequence[Doubt] = ()
-    notes: Sequence[Note] = ()
+    doubts: Sequence[Finding] = ()
+    settled: Sequence[Finding] = ()
+    notes: Sequence[Finding] = ()
 
     @classmethod
     def copy(cls, source: Crontab) -> "Draft":
@@ -69,9 +69,9 @@ class Drafter:
         self._cron = cron
         self._notifier = notifier
 
-    def take_better_line(self, doubt: Doubt) -> None:
+    def take_better_line(self, doubt: Finding) -> None:
         lines = list(self.source.lines)
-        lines[doubt.number - 1] = doubt.better
+        lines[doubt.line - 1] = doubt.better
         self.source = _parse_lines(lines)
 
     def write(self) -> Draft:
@@ -89,9 +89,13 @@ class Drafter:
         return Draft(
             self._add_notifier(crontab),
             self._trace_lines(crontab),
-            [one for one in conversion.doubts if one.number not in self.accepted],
+            [one for one in conversion.doubts if one.line not in self.accepted],
             conversion.settled,
-            [one for one in conversion.notes if not one.is_left or one.number in unconverted],
+            [
+                one
+                for one in conversion.notes
+                if one.kind is not FindingKind.UNCONVERTED or one.line in unconverted
+            ],
         )
 
     def propose_descriptions(self, draft: Draft) -> dict[int, str]:
@@ -172,7 +176,7 @@ def list_job_names(crontab: Crontab) -> set[str]:
 def _choose_options(job: NewJob) -> list[str]:
     """Derive the options from the line alone, so that all machines write the same."""
     # A machine whose guard fails must not use up the only attempt.
-    options = [] if job.has_guard else ["--attempts", "1"]
+    options = [] if job.has_line_guard else ["--attempts", "1"]
     # A dead machine's lease then ends before the start for the next due time gives up.
     if (interval_s := find_shortest_interval_s(job.line.schedule)) < LEASE_S_DEFAULT:
         options += ["--timeout", f"{interval_s // _MINUTE_S}m"]

@@ -94,10 +94,11 @@ def show_difference(old: Crontab, new: Crontab, out: Output) -> None:
 def _describe_lines(plan: Plan) -> Iterator[str]:
     draft = plan.draft
     for doubt in draft.settled:
-        yield f"line {doubt.number} is rewritten, because otherwise {doubt.why}."
+        yield f"line {doubt.line} is rewritten, because otherwise {doubt.text}."
     for note in draft.notes:
-        yield f"line {note.number}{' runs on every machine' if note.is_left else ''}: {note.text}."
-    explained = {note.number for note in draft.notes if note.is_left}
+        state = " runs on every machine" if note.kind is FindingKind.UNCONVERTED else ""
+        yield f"line {note.line}{state}: {note.text}."
+    explained = {note.line for note in draft.notes if note.kind is FindingKind.UNCONVERTED}
     for finding in plan.report.findings:
         if draft.source_numbers.get(finding.line) not in explained and _is_news(plan, finding):
             is_edit = finding.kind is FindingKind.OTHER_SCHEDULE
@@ -113,7 +114,7 @@ def _is_news(plan: Plan, finding: Finding) -> bool:
         names = {job.name for job in plan.report.jobs if job.line.number == finding.line}
         return not any(one.name in names for one in plan.departures)
     # The draft has these too, with the numbers that the lines have in the user's own crontab.
-    return finding.kind not in {FindingKind.DOUBT, FindingKind.CURL}
+    return finding.grade != "doubt" and finding.kind is not FindingKind.CURL
 
 
 def _describe_consequences(plan: Plan) -> Iterator[str]:

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.cli.crontab.checking.jobs import Job
+from gorilla.cli.crontab.checking.jobs import CheckedJob
 from gorilla.cli.crontab.installing.probe import Observation, name_cron_zone
 from gorilla.cli.crontab.installing.signals import defer_signals
 from gorilla.cli.crontab.installing.user_crontab import CutCrontabError, UserCrontab
@@ -57,7 +57,7 @@ def remove_proof_lines(installed: UserCrontab) -> None:
 class Proof:
     """One start by cron, with the program, the variables and the cluster of a job's line."""
 
-    def __init__(self, job: Job, cluster: ClusterBody, daemon: Daemon, state: Path) -> None:
+    def __init__(self, job: CheckedJob, cluster: ClusterBody, daemon: Daemon, state: Path) -> None:
         self._job = job
         self._cluster = cluster
         self._daemon = daemon

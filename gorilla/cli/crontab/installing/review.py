@@ -8,7 +8,7 @@ from typing import Final
 import click
 
 from gorilla.cli.crontab.checking.report import CheckReport
-from gorilla.cli.crontab.converting.doubts import Doubt, advise_once
+from gorilla.cli.crontab.converting.doubts import advise_once
 from gorilla.cli.crontab.findings import Finding, FindingKind
 from gorilla.cli.crontab.installing.draft import Draft, Drafter
 from gorilla.cli.crontab.reading.invocations import may_use_gorilla
@@ -86,7 +86,7 @@ def describe_finding(draft: Draft, finding: Finding) -> str:
     """Describe a finding with the number that its line has in the user's own crontab."""
     number = draft.source_numbers.get(finding.line, 0)
     place = "the notifier's new line: " if finding.line and not number else ""
-    return place + Finding(number, finding.grade, finding.text, finding.kind).describe()
+    return place + finding._replace(line=number).describe()
 
 
 def _list_problems(draft: Draft, report: CheckReport) -> list[Finding]:
@@ -99,7 +99,7 @@ def _list_problems(draft: Draft, report: CheckReport) -> list[Finding]:
 
 def _refuse_unconverted(draft: Draft) -> Iterator[Finding]:
     """A job must not run on every machine unless the user has said so."""
-    reasons = {note.number: note.text for note in draft.notes if note.is_left}
+    reasons = {note.line: note.text for note in draft.notes if note.kind is FindingKind.UNCONVERTED}
     for line in draft.crontab.jobs:
         reason = reasons.get(draft.source_numbers.get(line.number, 0))
         if reason and line.schedule != "@reboot":
@@ -110,24 +110,24 @@ def _refuse_unconverted(draft: Draft) -> Iterator[Finding]:
             yield Finding(line.number, "problem", text)
 
 
-def _group_doubts(draft: Draft, report: CheckReport) -> dict[int, list[Doubt]]:
+def _group_doubts(draft: Draft, report: CheckReport) -> dict[int, list[Finding]]:
     """Return the doubts of the conversion and of the check, by the source's lines."""
-    checked = [one._replace(number=draft.source_numbers[one.number]) for one in report.doubts]
-    unique = {(one.number, one.kind): one for one in (*checked, *draft.doubts)}
-    groups: dict[int, list[Doubt]] = {}
+    checked = [one._replace(line=draft.source_numbers[one.line]) for one in report.doubts]
+    unique = {(one.line, one.kind): one for one in (*checked, *draft.doubts)}
+    groups: dict[int, list[Finding]] = {}
     for doubt in advise_once(unique.values()):
-        groups.setdefault(doubt.number, []).append(doubt)
+        groups.setdefault(doubt.line, []).append(doubt)
     return groups
 
 
-def _show_doubts(out: Output, source: Crontab, doubts: Sequence[Doubt]) -> None:
-    number = doubts[0].number
+def _show_doubts(out: Output, source: Crontab, doubts: Sequence[Finding]) -> None:
+    number = doubts[0].line
     out.say(f"line {number} is doubtful: {source.lines[number - 1].expandtabs(1)}", "warn")
     for doubt in doubts:
-        out.say(f"  Why: {doubt.text.expandtabs(1)}")
+        out.say(f"  Why: {doubt.full_text.expandtabs(1)}")
 
 
-def _ask(out: Output, drafter: Drafter, doubts: Sequence[Doubt]) -> None:
+def _ask(out: Output, drafter: Drafter, doubts: Sequence[Finding]) -> None:
     _show_doubts(out, drafter.source, doubts)
     better = next((one for one in doubts if one.better), None)
     keys = [key for key in _ANSWERS if better or key != "w"]
@@ -136,9 +136,9 @@ def _ask(out: Output, drafter: Drafter, doubts: Sequence[Doubt]) -> None:
     if answer == "w" and better:
         drafter.take_better_line(better)
     elif answer == "a":
-        drafter.accepted.add(doubts[0].number)
+        drafter.accepted.add(doubts[0].line)
     elif answer == "l":
-        drafter.local.add(doubts[0].number)
+        drafter.local.add(doubts[0].line)
     else:
         raise CommandError("Nothing was changed.", ExitCode.CONFLICT)
 
@@ -162,7 +162,7 @@ def _build_refusal(
     out: Output,
     source: Crontab,
     draft: Draft,
-    doubts: Mapping[int, Sequence[Doubt]],
+    doubts: Mapping[int, Sequence[Finding]],
     problems: Sequence[Finding],
 ) -> CommandError:
     """Show each problem, and each doubt with the ways to decide it."""
@@ -181,8 +181,8 @@ def _build_refusal(
     )
 
 
-def _advise(source: Crontab, doubts: Sequence[Doubt]) -> Iterator[str]:
-    line = next(one for one in source.jobs if one.number == doubts[0].number)
+def _advise(source: Crontab, doubts: Sequence[Finding]) -> Iterator[str]:
+    line = next(one for one in source.jobs if one.number == doubts[0].line)
     selector = find_selector(source, line)
     # Above a converted line, the mark alone would be a contradiction.
     removal = "remove gorilla from it and " if may_use_gorilla(line) else ""

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from gorilla.cli.crontab.checking.cluster import Connection, is_started_by, list_live_schedules
-from gorilla.cli.crontab.checking.jobs import Job
+from gorilla.cli.crontab.checking.jobs import CheckedJob
 from gorilla.cli.crontab.reading.job_names import is_same_line
 from gorilla.wire.jobs import JobBody
 from gorilla.wire.names import to_nfc
@@ -12,7 +12,7 @@ from gorilla.wire.names import to_nfc
 _NAMES_SHOWN_MAX: Final = 10
 
 
-def list_joining_jobs(connection: Connection, installed_names: Collection[str]) -> list[Job]:
+def list_joining_jobs(connection: Connection, installed_names: Collection[str]) -> list[CheckedJob]:
     """Return the scheduled jobs that are new in the crontab, or new on this machine."""
     joining = {}
     for job in connection.jobs:
@@ -23,7 +23,7 @@ def list_joining_jobs(connection: Connection, installed_names: Collection[str]) 
     return list(joining.values())
 
 
-def describe_starters(connection: Connection, jobs: Sequence[Job]) -> Iterator[str]:
+def describe_starters(connection: Connection, jobs: Sequence[CheckedJob]) -> Iterator[str]:
     """Yield which machines already start the jobs, or that none does."""
     groups: dict[str, list[str]] = {}
     for job in jobs:
@@ -41,7 +41,9 @@ def describe_starters(connection: Connection, jobs: Sequence[Job]) -> Iterator[s
         )
 
 
-def describe_twins(jobs: Sequence[Job], others: Sequence[JobBody], prefix: str) -> Iterator[str]:
+def describe_twins(
+    jobs: Sequence[CheckedJob], others: Sequence[JobBody], prefix: str
+) -> Iterator[str]:
     """Yield the ``others`` that have the same line as one of the jobs under another prefix."""
     twins: dict[str, list[str]] = {}
     for other in others:

@@ -22,7 +22,7 @@ _CLOCK_PATTERN: Final = r"(?:\$\(|`)\s*(?:\S*/)?date\b(?![^()`]* -r)[^()`$]*[)`]
 _VARYING_PATTERN: Final = r"\$[\w{]|\$\((?!\(|expr )|`|(?<!\S)-[b-mp-yA-Z] |RANDOM"
 
 
-class Guard(NamedTuple):
+class LineGuard(NamedTuple):
     """A line's leading condition.
 
     Attributes:
@@ -43,7 +43,7 @@ class Guard(NamedTuple):
     fails_when_false: bool
 
 
-def find_guard(commands: Sequence[SimpleCommand]) -> Guard | None:
+def find_line_guard(commands: Sequence[SimpleCommand]) -> LineGuard | None:
     """Recognise ``if A; then B; fi``, ``A || exit 0; B``, ``TEST && B`` and ``TEST || B``."""
     start = 0
     while following := _skip_preparation(commands, start):
@@ -64,7 +64,7 @@ def find_guard(commands: Sequence[SimpleCommand]) -> Guard | None:
         for one in commands[end:-1]
     )
     may_differ = not all(map(_reads_only_the_date, tests))
-    return Guard(start, end, work_at, condition, may_differ, fails_when_false)
+    return LineGuard(start, end, work_at, condition, may_differ, fails_when_false)
 
 
 def split_pipelines(commands: Sequence[SimpleCommand]) -> Iterator[Sequence[SimpleCommand]]:

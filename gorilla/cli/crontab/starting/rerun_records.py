@@ -9,7 +9,7 @@ from typing import Final
 
 from gorilla.cli.crontab.clients import create_client
 from gorilla.cli.crontab.reading.invocations import Invocation
-from gorilla.cli.crontab.reading.line_guards import find_guard, join_words
+from gorilla.cli.crontab.reading.line_guards import find_line_guard, join_words
 from gorilla.cli.crontab.reading.programs import SETUP_PROGRAMS
 from gorilla.cli.crontab.reading.surroundings import Surroundings
 from gorilla.cli.crontab.reading.time_fields import identify_schedule
@@ -103,7 +103,7 @@ class RunRecords:
 
 def _name_guard(invocation: Invocation) -> str:
     """Return the condition before ``gorilla``; any program other than a setup step may be one."""
-    if guard := find_guard([*invocation.before, invocation.own]):
+    if guard := find_line_guard([*invocation.before, invocation.own]):
         return guard.condition
     for command in invocation.before:
         if command.arguments and command.program not in SETUP_PROGRAMS:

@@ -9,7 +9,7 @@ from gorilla.cli.crontab.checking.cluster import (
     Connection,
     list_own_entries,
 )
-from gorilla.cli.crontab.checking.jobs import Job
+from gorilla.cli.crontab.checking.jobs import CheckedJob
 from gorilla.cli.crontab.checking.notifiers import Notifier
 from gorilla.cli.crontab.checking.report import CheckReport, Place, check_crontab
 from gorilla.cli.crontab.clients import create_client
@@ -114,7 +114,7 @@ class ClusterSurvey:
         remaining = [self._select_remaining_jobs(starter) for starter in starters]
         self.other_schedules += describe_other_schedules(remaining, plain, cron, scope)
 
-    def _examine_job(self, job: Job, connection: Connection) -> None:
+    def _examine_job(self, job: CheckedJob, connection: Connection) -> None:
         """Deal with a schedule that the cluster does not attribute to this machine's crontab."""
         known = connection.find_known_schedule(job) if job.schedule else None
         if known is None:

@@ -46,7 +46,7 @@ def convert(text, cron=Cron.DEBIAN, *, bash="bash", texts=(), **decisions):
 
 def list_kinds(text, cron=Cron.DEBIAN):
     doubts = find_doubts(parse_crontab(f"{text}\n".encode()), cron, lambda _: "bash")
-    return [(doubt.number, doubt.kind) for doubt in doubts]
+    return [(doubt.line, doubt.kind) for doubt in doubts]
 
 
 @pytest.fixture(params=["sh", "bash"])
@@ -392,7 +392,7 @@ def test_only_bash_has_a_redirection_of_both_streams():
 def test_a_mark_without_effect_is_doubtful_and_its_better_line_settles_it(text):
     (doubt,) = convert(text).doubts
     lines = text.split("\n")
-    lines[doubt.number - 1] = doubt.better
+    lines[doubt.line - 1] = doubt.better
     rewritten = convert("\n".join(lines))
 
     assert doubt.kind == "mark"
@@ -438,7 +438,7 @@ def test_a_random_delay_above_the_grace_is_doubtful_only_under_cronie():
 
     frequent, hourly = convert(text, Cron.CRONIE).doubts
 
-    assert (frequent.number, frequent.better) == (2, "")
+    assert (frequent.line, frequent.better) == (2, "")
     assert " --grace 50m " in hourly.better
     assert not list_kinds(f"RANDOM_DELAY=45\n{hourly.better}", Cron.CRONIE)
     assert not list_kinds(text, Cron.DEBIAN)
@@ -457,7 +457,7 @@ def test_a_tools_line_is_doubtful_until_the_tool_writes_it_converted(text, tool)
     result = convert(f"{text}\n@daily b", accepted=range(9))
 
     (doubt,) = result.doubts
-    assert doubt.why.startswith(tool)
+    assert doubt.text.startswith(tool)
     assert not doubt.can_be_accepted
     assert not list_kinds(result.text)
 
@@ -485,7 +485,7 @@ def test_a_new_line_that_resembles_a_disabled_one_may_be_an_edit():
 def test_decisions_change_the_lines_that_they_name_and_a_repeat_changes_nothing():
     settings = {
         "writes_certain": True,
-        "choose_options": lambda job: [] if job.has_guard else ["--attempts", "1"],
+        "choose_options": lambda job: [] if job.has_line_guard else ["--attempts", "1"],
     }
     text = (
         "@daily a | b\n@daily is-primary && c | d\n@daily e &\n@daily logrotate f >> g 2>&1\n"
@@ -505,15 +505,15 @@ def test_decisions_change_the_lines_that_they_name_and_a_repeat_changes_nothing(
         "# gorilla: local\n@daily ( j; l ) >> k 2>&1\n"
         "@daily gorilla cron {} --attempts 1 -c 'm || true'\n"
     ).format(*names)
-    assert [doubt.number for doubt in result.doubts] == [2, 7]
-    assert [doubt.number for doubt in result.settled] == [1, 2, 5]
+    assert [doubt.line for doubt in result.doubts] == [2, 7]
+    assert [doubt.line for doubt in result.settled] == [1, 2, 5]
     assert convert(result.text.rstrip(), **settings).text == result.text
 
 
 def test_a_terminal_shows_a_better_line_in_one_piece():
     (doubt,) = convert("0 3 * * * dump | gzip").doubts
 
-    assert render_view(doubt.text, 30)[-1] == doubt.better
+    assert render_view(doubt.full_text, 30)[-1] == doubt.better
 
 
 @pytest.mark.parametrize(
@@ -567,8 +567,8 @@ def test_a_line_gets_all_its_reasons_but_only_one_remedy(command, kinds, remedy)
     first, *others = advise_once(result.doubts)
 
     assert [doubt.kind for doubt in (first, *others)] == kinds
-    assert remedy in first.text
-    assert not [doubt for doubt in others if ". " in doubt.text or "; " in doubt.text]
+    assert remedy in first.full_text
+    assert not [doubt for doubt in others if ". " in doubt.full_text or "; " in doubt.full_text]
     assert result.notes == []
 
 
