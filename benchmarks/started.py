@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from tests.support.cluster.local_cluster import ROOT
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 
 
 @contextlib.contextmanager
@@ -76,7 +76,7 @@ def started_nodes(
 
     They have no database, and so no history, unless ``settings`` name one.
     """
-    nodes = Nodes(directory, count, **settings)
+    nodes = Nodes(directory, count, **(QUICK_ELECTIONS | settings))
     nodes.builds = dict.fromkeys(nodes.names, tree or ROOT)
     try:
         prepare(nodes)

@@ -16,7 +16,7 @@ from benchmarks.limping.disks import Disk
 from benchmarks.limping.links import Links
 from benchmarks.peers.clusters import relayed_settings
 from gorilla.client import AsyncClient, GorillaError
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 
 TIMEOUT_S = 10
 """The timeout of a holder's lock."""
@@ -29,7 +29,7 @@ CLIENTS_TRIED_MAX = 100
 
 class _NodesOnDisks(Nodes):
     def __init__(self, directory: Path, disks: list[Disk], links: Links) -> None:
-        super().__init__(directory, len(disks), **relayed_settings(links))
+        super().__init__(directory, len(disks), **relayed_settings(links), **QUICK_ELECTIONS)
         self._disks = dict(zip(self.names, disks, strict=True))
 
     @override

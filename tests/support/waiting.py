@@ -4,9 +4,16 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
+DEADLINE_S = 30.0
+"""Guards against a hang, and is far longer than a busy machine stalls a process."""
+
 
 def until(
-    condition: Callable[[], object], what: str, within_s: float = 30.0, *, every_s: float = 0.0
+    condition: Callable[[], object],
+    what: str,
+    within_s: float = DEADLINE_S,
+    *,
+    every_s: float = 0.0,
 ) -> None:
     """Wait for a condition; ``every_s`` is the shortest pause, for one that starts programs."""
     deadline_s = time.monotonic() + within_s
@@ -14,25 +21,26 @@ def until(
         began_s = time.monotonic()
         if condition():
             return
-        pause_s = _pause_s(began_s, deadline_s, f"not within {within_s:g} s: {what}")
-        time.sleep(max(pause_s, every_s))
+        # A stall during the check must not fail the test, so the check's start counts.
+        assert began_s < deadline_s, f"not within {within_s:g} s: {what}"
+        time.sleep(max(_pause_s(time.monotonic() - began_s), every_s))
 
 
 async def eventually(
-    condition: Callable[[], object], what: str = "the condition", within_s: float = 20.0
+    condition: Callable[[], object], what: str = "the condition", within_s: float = DEADLINE_S
 ) -> None:
-    """As :func:`until`, on an event loop; ``condition`` may return an awaitable."""
-    deadline_s = time.monotonic() + within_s
+    """As :func:`until`, on a real or virtual event loop; ``condition`` may return an awaitable."""
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + within_s
     while True:
-        began_s = time.monotonic()
+        began_s = loop.time()
         met = condition()
         if await met if isinstance(met, Awaitable) else met:
             return
-        await asyncio.sleep(_pause_s(began_s, deadline_s, f"not within {within_s:g} s: {what}"))
+        assert began_s < deadline_s, f"not within {within_s:g} s: {what}"
+        await asyncio.sleep(_pause_s(loop.time() - began_s))
 
 
-def _pause_s(began_s: float, deadline_s: float, failure: str) -> float:
+def _pause_s(check_s: float) -> float:
     """Return a polling interval that is short for a cheap condition, and longer for a slow one."""
-    now_s = time.monotonic()
-    assert now_s < deadline_s, failure
-    return min(0.05, max(0.005, 10 * (now_s - began_s)))
+    return min(0.05, max(0.005, 10 * check_s))

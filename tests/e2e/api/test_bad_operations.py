@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from tests.support.cluster.local_cluster import free_ports
-from tests.support.cluster.nodes import STEADY_LEADER, STOP_S_MAX, Nodes
+from tests.support.cluster.nodes import STOP_S_MAX, Nodes
 from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.waiting import until
 
@@ -19,7 +19,7 @@ SECRET = "a secret of the whole cluster"
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with running_nodes(
-        tmp_path_factory.mktemp("cluster"), GORILLA_CLUSTER_SECRET=SECRET, **STEADY_LEADER
+        tmp_path_factory.mktemp("cluster"), GORILLA_CLUSTER_SECRET=SECRET
     ) as running:
         yield running
 

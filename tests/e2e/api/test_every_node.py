@@ -8,7 +8,6 @@ import aiohttp
 import pytest
 
 from tests.support.api.cases.catalogue import CASES, Case
-from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import (
     CALL_S_MAX,
     acquire,
@@ -40,7 +39,7 @@ ENTRY_POINTS = [
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
-    with running_nodes(tmp_path_factory.mktemp("cluster"), **STEADY_LEADER) as running:
+    with running_nodes(tmp_path_factory.mktemp("cluster")) as running:
         yield running
 
 

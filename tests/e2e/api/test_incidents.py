@@ -4,7 +4,6 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.waiting import until
 
@@ -25,7 +24,7 @@ def incidents(url, query=""):
 def test_every_node_reports_elections_and_lost_and_returning_members_as_incidents(
     tmp_path, database
 ):
-    with running_nodes(tmp_path, GORILLA_DATABASE_URL=database, **STEADY_LEADER) as nodes:
+    with running_nodes(tmp_path, GORILLA_DATABASE_URL=database) as nodes:
         killed = nodes.leader()
         others = [name for name in nodes.names if name != killed]
         until(lambda: incidents(nodes.url(killed)), "the first election is stored")

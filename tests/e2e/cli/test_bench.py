@@ -13,7 +13,7 @@ from gorilla.cli import bench as runner
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla, started
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import acquire, call
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.e2e
 
@@ -58,7 +58,7 @@ def test_bench_measures_every_workload_and_cleans_up_afterwards(url):
         assert one["operations"] > 5
         assert one["errors"] == {}
         assert one["complete"]
-        assert 1.2 <= one["seconds"] < 5
+        assert 1.2 <= one["seconds"] < DEADLINE_S
         assert 0 < one["p50Ms"] <= one["p90Ms"] <= one["p99Ms"] <= one["p999Ms"] <= one["maxMs"]
     assert in_use(url) == (0, 0, 0)
     assert 0 < count_idempotency_keys(url) <= 2 * 4, "a few slots, however many operations"

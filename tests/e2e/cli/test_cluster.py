@@ -11,7 +11,7 @@ import pytest
 from gorilla.diagnosis.problems import MEMBER_SILENCE_S_MAX
 from tests.support.cli.invoking import Terminal, at_terminal, gorilla
 from tests.support.cluster.growing import EXIT_REMOVED, GrowingNodes
-from tests.support.cluster.nodes import STEADY_LEADER
+from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.cluster.real_cluster import call
 from tests.support.waiting import until
 
@@ -26,7 +26,7 @@ LONG_TIMEOUTS = {"GORILLA_DEADLINE": "60", "GORILLA_ATTEMPT": "60"}
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Three members and two nodes that may be added; every test leaves it as it was."""
-    nodes = GrowingNodes(tmp_path_factory.mktemp("cluster"), 5, forming=3, **STEADY_LEADER)
+    nodes = GrowingNodes(tmp_path_factory.mktemp("cluster"), 5, forming=3)
     try:
         nodes.start(*nodes.forming)
         asyncio.run(nodes.until_ready(*nodes.forming))
@@ -46,7 +46,7 @@ def nodes(cluster):
 @pytest.fixture
 def own_nodes(tmp_path):
     """Three members with the default timing, whose leader soon notices a lost quorum."""
-    with contextlib.closing(GrowingNodes(tmp_path, 3, forming=3)) as nodes:
+    with contextlib.closing(GrowingNodes(tmp_path, 3, forming=3, **QUICK_ELECTIONS)) as nodes:
         nodes.start()
         asyncio.run(nodes.until_ready())
         yield nodes

@@ -13,7 +13,7 @@ from gorilla.client import Client
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla
-from tests.support.cluster.nodes import STEADY_LEADER, Nodes
+from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_balancer, running_nodes
 from tests.support.network.tls import TlsBalancer, make_certificate
 from tests.support.storage.postgres import FAST, reachable_directory
@@ -39,7 +39,6 @@ def cluster(tmp_path_factory, server):
         "GORILLA_DATABASE_URL": server.url(),
         "GORILLA_SNAPSHOTS_INTERVAL_S": "1",
         "GORILLA_CLUSTER_NAME": "shop",
-        **STEADY_LEADER,
     }
     with running_nodes(tmp_path_factory.mktemp("doctor"), **settings) as nodes:
         call(nodes.url("n1"), "POST", "/api/v1/snapshots")

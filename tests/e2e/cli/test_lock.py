@@ -11,7 +11,7 @@ from gorilla.cli.failures import ExitCode
 from gorilla.storage import migrating
 from tests.support.cli.invoking import Terminal, started
 from tests.support.cli.shell import Shell
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.waiting import until
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.e2e
 @pytest.fixture
 def nodes(tmp_path, empty_database):
     migrating.upgrade(empty_database)
-    with running_nodes(tmp_path, GORILLA_DATABASE_URL=empty_database) as made:
+    with running_nodes(tmp_path, GORILLA_DATABASE_URL=empty_database, **QUICK_ELECTIONS) as made:
         yield made
 
 

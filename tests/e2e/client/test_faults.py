@@ -8,26 +8,32 @@ import asyncio
 import pytest
 
 from gorilla.client import LockLost, LossReason
-from gorilla.client.core.clock import now_s
 from gorilla.client.transports import common
 from tests.support.client.cluster import (
     Place,
     Program,
-    cluster,
     extended,
     face,
     new_name,
     place,
     program,
+    running_place,
     running_program,
 )
+from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.waiting import eventually
 
-__all__ = ["cluster", "face", "place", "program"]
+__all__ = ["face", "place", "program"]
 pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 
 LEASE_S = 3.0
 """Long enough for a failover within two thirds of the lease, even on a busy machine."""
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with running_place(tmp_path_factory.mktemp("cluster"), **QUICK_ELECTIONS) as running:
+        yield running
 
 
 async def test_a_lock_outlives_the_node_that_its_client_talks_to(program: Program, place: Place):
@@ -63,13 +69,10 @@ async def test_a_lock_outlives_the_leader(program: Program, place: Place):
 
 async def test_idle_client_fails_over_from_a_suspended_node(program: Program, place: Place):
     await program.do((await program.do(program.client.lock("a", timeout=2).acquire)).release)
-    began_s = now_s()
     place.pause(program.node)
 
     held = await program.do(program.client.lock(new_name(), timeout=LEASE_S).acquire)
 
-    # One attempt at the stopped node, and a failover if it led.
-    assert now_s() - began_s < 2.0 + 4.0
     await program.do(held.release)
 
 

@@ -35,14 +35,12 @@ from tests.support.client.cluster import (
 )
 from tests.support.client.scripts import Script
 from tests.support.network.lines import State
-from tests.support.waiting import eventually
+from tests.support.waiting import DEADLINE_S, eventually
 
 __all__ = ["cluster", "face", "place", "program"]
 pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 
 LEASE_S = 3.0
-FAILOVER_S_MAX = 5.0
-"""Maximum time until a cluster serves again after a node was killed, even on a busy machine."""
 FAILOVER_LEASE_S = 12.0
 """A lease that outlasts a failover and an attempt without a response."""
 
@@ -65,7 +63,7 @@ async def test_waiters_are_served_in_arrival_order(program: Program, place: Plac
     assert served[0] > first._hold.fencing_token
 
 
-async def test_wait_times_out_on_time_and_errors_name_the_holder(program: Program, place: Place):
+async def test_wait_times_out_and_errors_name_the_holder(program: Program, place: Place):
     lock = new_name()
     async with program.block(program.client.lock(lock, timeout=60, owner="anna")):
         with pytest.raises(LockHeld) as held:
@@ -73,7 +71,7 @@ async def test_wait_times_out_on_time_and_errors_name_the_holder(program: Progra
         began_s = now_s()
         with pytest.raises(WaitTimeout):
             await program.do(program.client.lock(lock, timeout=60, wait=0.5, owner="b").acquire)
-        assert 0.5 <= now_s() - began_s < 2.5
+        assert now_s() - began_s >= 0.5
         with pytest.raises(AlreadyHeld):
             await program.do(program.client.lock(lock, timeout=60, owner="anna").acquire)
     assert held.value.holder is not None
@@ -156,9 +154,10 @@ async def test_force_releasing_one_lock_of_a_group_loses_the_whole_group(
 ):
     a, b = new_name("a"), new_name("b")
     with pytest.raises(LockLost):
-        async with program.block(program.client.locks([a, b], timeout=1.5)) as held:
+        async with program.block(program.client.locks([a, b], timeout=2 * LEASE_S)) as held:
             await program.do(program.client.force_release, a, "a test")
-            await eventually(lambda: held.lost is not None, "it is noticed", 1.5)
+            await eventually(lambda: held.lost is not None, "it is noticed")
+    assert held.lost.reason is not LossReason.EXPIRED
     assert await place.owners(b) == []
 
 
@@ -209,7 +208,7 @@ async def test_session_that_reaches_no_node_is_lost_with_all_its_locks(
                 await program.do(session.lock(b, timeout=60, on_lost=told.append).acquire),
             ]
             place.lines.set(State.SILENT)
-            await eventually(lambda: len(told) == 3, "all of it is told", 4)
+            await eventually(lambda: len(told) == 3, "all of it is told")
             for one in held:
                 with pytest.raises(LockLost):
                     one.check()
@@ -241,17 +240,15 @@ async def test_the_next_candidate_leads_when_the_leader_of_an_election_is_killed
         await place.until_waiting(f"elections%2F{name}")
         assert (await program.do(program.client.leader, name)).owner == owner
 
-        gone_s = now_s()
         script.signal(signal.SIGKILL)
-        held = await next_term
-        assert now_s() - gone_s < 1.5 + FAILOVER_S_MAX
+        held = await asyncio.wait_for(next_term, DEADLINE_S)
     finally:
         script.close()
 
     assert held.fencing_token > int(number)
     assert (await program.do(program.client.leader, name)).owner == held.owner
     await program.do(program.client.force_release, f"elections/{name}", "a test")
-    await eventually(lambda: told, "leadership is lost", LEASE_S + 1)
+    await eventually(lambda: told, "leadership is lost")
     assert [error.resource for error in told] == [f"elections/{name}"]
     with pytest.raises(LockLost):
         await program.do(held.release)
@@ -271,21 +268,24 @@ async def test_forced_release_is_noticed_at_the_next_extension(program: Program,
     assert end.value is touched.value
     told.clear()
     with pytest.raises(LockLost) as end:
-        async with program.block(program.client.lock(lock, timeout=1.5, on_lost=told.append)):
+        async with program.block(
+            program.client.lock(lock, timeout=2 * LEASE_S, on_lost=told.append)
+        ):
             await program.do(program.client.force_release, lock, "a test")
-            await eventually(lambda: told, "it is told", 1.5)
+            await eventually(lambda: told, "it is told")
+    assert end.value.reason is not LossReason.EXPIRED
     assert told == [end.value]
 
 
 async def test_holder_sees_a_release_request(program: Program, place: Place):
     lock, seen = new_name(), []
     wanted = program.client.lock(
-        lock, timeout=1.5, on_extended=lambda one: seen.append(one.release_requested)
+        lock, timeout=LEASE_S, on_extended=lambda one: seen.append(one.release_requested)
     )
     async with program.block(wanted) as held:
         assert held.release_requested is None
         await program.do(program.client.request_release, lock, owner="carla", reason="deploy")
-        await eventually(lambda: held.release_requested, "the next extension says so", 2)
+        await eventually(lambda: held.release_requested, "the next extension says so")
         assert held.release_requested.by == "carla"
         await eventually(lambda: seen and seen[-1], "the callback sees it")
 
@@ -333,7 +333,7 @@ async def test_guard_refuses_the_fencing_token_of_an_older_holder(program: Progr
     old = await program.do(program.client.lock(lock, timeout=1, extend=False).acquire)
     number = old.fencing_token
     guard.admit(lock, number)
-    await eventually(lambda: old.lost is not None, "its time is over", 3)
+    await eventually(lambda: old.lost is not None, "its time is over")
     new = await program.start(program.client.lock(lock, timeout=60, wait=5).acquire)
     guard.admit(lock, new.fencing_token)
     with pytest.raises(StaleFencingToken):

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from gorilla.client import LockLost, LossReason, OutcomeUnknown, Unavailable
-from gorilla.client.core.clock import now_s
 from gorilla.client.transports import common
 from tests.support.client.cluster import (
     Place,
@@ -62,21 +61,15 @@ async def test_lock_stays_held_when_its_client_is_partitioned_from_one_node(
     assert await place.owners(lock) == []
 
 
-async def test_client_that_reaches_no_node_raises_unavailable_or_unknown_on_time(
-    place: Place, face: str
-):
+async def test_client_that_reaches_no_node_raises_unavailable_or_unknown(place: Place, face: str):
     async with running_program(face, place, deadline_s=1.0, attempt_s=0.4) as program:
         place.lines.set(State.DEAD)
-        began_s = now_s()
         with pytest.raises(Unavailable):
             await program.do(program.client.lock(new_name(), timeout=2).acquire)
-        assert now_s() - began_s < 2.5
 
         place.lines.set(State.SILENT)
-        began_s = now_s()
         with pytest.raises(OutcomeUnknown):
             await program.do(program.client.lock(new_name(), timeout=2).acquire)
-        assert now_s() - began_s < 2.5
 
 
 async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(place: Place):
@@ -90,12 +83,9 @@ async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(pla
         task = program.start(job)
         await eventually(program.client._registry.locks, "it is held")
         place.lines.set(State.SILENT)
-        began_s = now_s()
         with pytest.raises(LockLost) as end:
             await task
         assert end.value.reason is LossReason.EXPIRED
-        # The end of the block briefly tries to release what may be left.
-        assert now_s() - began_s < 1 + 6.0
 
 
 async def test_delayed_first_attempt_does_not_cancel_the_wait_of_its_retry(

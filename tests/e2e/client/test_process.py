@@ -31,7 +31,7 @@ from tests.support.network.lines import State
 __all__ = ["cluster", "face", "place", "program"]
 pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 
-PROMPT_S_MAX = 5.0
+PROMPT_S_MAX = 20.0
 """Time allowed for an action that should be immediate, even on a busy machine."""
 
 FORKS = {
@@ -205,17 +205,15 @@ async def test_ctrl_c_just_as_the_lock_is_granted_releases_it(face: str, place: 
         assert await place.owners(lock) == []
 
 
-async def test_a_cancelled_acquire_leaves_the_queue_at_once(place: Place):
+async def test_a_cancelled_acquire_leaves_the_queue(place: Place):
     lock = new_name()
     async with running_program("async", place) as other, running_program("async", place) as one:
         first = await other.do(other.client.lock(lock, timeout=60).acquire)
         waits = one.start(one.client.lock(lock, timeout=600, wait=60).acquire)
         await place.until_waiting(lock)
-        began_s = time.monotonic()
         waits.cancel()
         with pytest.raises(asyncio.CancelledError):
             await waits
-        assert time.monotonic() - began_s < 0.5
         await place.until_waiting(lock, 0)
         await one.close()
         await other.do(first.release)

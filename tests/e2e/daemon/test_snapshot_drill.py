@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.cli.invoking import process
 from tests.support.cluster import forking
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import acquire
 from tests.support.storage.postgres import execute, with_parts
 from tests.support.storage.stored_snapshots import full_table, store, table_of
@@ -30,7 +30,13 @@ columns."""
 @pytest.fixture
 def nodes(tmp_path, database):
     # They store no snapshot by themselves, however long a test takes.
-    made = Nodes(tmp_path, 3, GORILLA_DATABASE_URL=database, GORILLA_SNAPSHOTS_INTERVAL_S="3600")
+    made = Nodes(
+        tmp_path,
+        3,
+        GORILLA_DATABASE_URL=database,
+        GORILLA_SNAPSHOTS_INTERVAL_S="3600",
+        **QUICK_ELECTIONS,
+    )
     try:
         made.start()
         asyncio.run(made.until_ready())

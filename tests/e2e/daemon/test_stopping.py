@@ -7,6 +7,7 @@ from http.client import HTTPConnection
 
 import pytest
 
+from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.waiting import until
 
@@ -14,7 +15,7 @@ pytestmark = pytest.mark.e2e
 
 
 def test_stopping_node_without_quorum_fails_a_pending_read_and_exits(tmp_path):
-    with running_nodes(tmp_path, GORILLA_NODE_STOP_DEADLINE_S="20") as nodes:
+    with running_nodes(tmp_path, GORILLA_NODE_STOP_DEADLINE_S="20", **QUICK_ELECTIONS) as nodes:
         leader = nodes.leader()
         for name in set(nodes.names) - {leader}:
             nodes.signal(name, signal.SIGSTOP)
@@ -30,7 +31,7 @@ def test_stopping_node_without_quorum_fails_a_pending_read_and_exits(tmp_path):
 
 
 def test_stopping_node_sends_connection_close_to_keep_alive_clients(tmp_path):
-    with running_nodes(tmp_path) as nodes, ThreadPoolExecutor(1) as beside:
+    with running_nodes(tmp_path, **QUICK_ELECTIONS) as nodes, ThreadPoolExecutor(1) as beside:
         leader = nodes.leader()
         connection = HTTPConnection("127.0.0.1", nodes.http[leader], timeout=10)
         statuses = []

@@ -9,6 +9,7 @@ import pytest
 from gorilla.client import Client
 from tests.support.api.jobs import JobApi
 from tests.support.api.server import running_api
+from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.dashboard.axe import install_axe, violations
 from tests.support.dashboard.browser import Page, browser_page
 from tests.support.dashboard.cases import (
@@ -68,7 +69,10 @@ async def find_view_violations(page: Page, source: str, directory: Path, name: s
 
 async def test_no_view_has_accessibility_violations(tmp_path, database):
     source = await asyncio.to_thread(install_axe, tmp_path)
-    async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
+    async with running_page(tmp_path, GORILLA_DATABASE_URL=database, **QUICK_ELECTIONS) as (
+        nodes,
+        page,
+    ):
         url = nodes.url("n1")
         await page.open(f"{url}/")
         await page.until("No lock is held", "#view h1")

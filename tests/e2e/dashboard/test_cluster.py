@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.client import Client
-from tests.support.cluster.nodes import STEADY_LEADER, Nodes
+from tests.support.cluster.nodes import Nodes
 from tests.support.dashboard.browser import browser_page
 from tests.support.dashboard.cases import ask, check_layout, console_errors, running_page
 from tests.support.waiting import until
@@ -48,7 +48,7 @@ def start_node_with_access_control(directory: Path, mode: str) -> tuple[Nodes, d
 
 
 async def test_cluster_view_shows_the_doctors_findings(tmp_path):
-    async with running_page(tmp_path, **STEADY_LEADER) as (nodes, page):
+    async with running_page(tmp_path) as (nodes, page):
         leader = nodes.leader()
         lost = next(name for name in nodes.names if name != leader)
         await page.open(f"{nodes.url(leader)}/#/cluster")

@@ -10,7 +10,7 @@ import pytest
 
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.dashboard.browser import browser_page
 from tests.support.dashboard.cases import ask, check_layout, entered_in_thread, queueing
 from tests.support.dashboard.person import Person
@@ -31,7 +31,9 @@ def server() -> Iterator[EmbeddedPostgres]:
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, server) -> Iterator[Nodes]:
     settings = {"GORILLA_DATABASE_URL": server.url(), "GORILLA_LOCKS_CONCERN_AFTER_S": "0.5"}
-    with contextlib.closing(Nodes(tmp_path_factory.mktemp("outages"), **settings)) as made:
+    with contextlib.closing(
+        Nodes(tmp_path_factory.mktemp("outages"), **settings, **QUICK_ELECTIONS)
+    ) as made:
         made.start()
         yield made
 

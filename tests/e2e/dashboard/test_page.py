@@ -9,7 +9,7 @@ import pytest
 
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
-from tests.support.cluster.nodes import STEADY_LEADER, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import acquire
 from tests.support.dashboard.browser import browser_page
 from tests.support.dashboard.cases import (
@@ -29,7 +29,7 @@ ALARMS = "element('p', '', alarms(%s)).textContent"
 
 
 async def test_the_page_shows_members_leader_and_locks_as_they_change(tmp_path):
-    async with running_page(tmp_path, **STEADY_LEADER) as (nodes, page):
+    async with running_page(tmp_path) as (nodes, page):
         leader = nodes.leader()
         follower = next(name for name in nodes.names if name != leader)
         url = nodes.url("n1")
@@ -82,7 +82,7 @@ async def test_keyboard_focus_survives_a_redraw(tmp_path):
 
 
 async def test_page_of_an_isolated_or_dead_node_warns_and_links_to_the_other_nodes(tmp_path):
-    async with running_page(tmp_path) as (nodes, page):
+    async with running_page(tmp_path, **QUICK_ELECTIONS) as (nodes, page):
         follower = next(name for name in nodes.names if name != nodes.leader())
         others = [name for name in nodes.names if name != follower]
         await ask(nodes.url("n1"), "POST", "locks/kept", owner="anna", timeout=600)
@@ -130,7 +130,7 @@ def server() -> Iterator[EmbeddedPostgres]:
 
 
 async def test_leader_and_follower_pages_report_a_failing_history_database(tmp_path, server):
-    settings = {"GORILLA_DATABASE_URL": server.url(), **STEADY_LEADER}
+    settings = {"GORILLA_DATABASE_URL": server.url()}
     with contextlib.closing(Nodes(tmp_path, **settings)) as nodes:
         nodes.start()
         await nodes.until_ready()

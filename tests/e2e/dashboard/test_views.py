@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import call
 from tests.support.dashboard.cases import (
     ask,
@@ -130,7 +129,7 @@ async def test_history_view_shows_holders_and_incidents_at_a_given_time(tmp_path
 
 
 async def test_history_view_shows_leader_changes_and_refused_waits(tmp_path, database):
-    settings = {"GORILLA_DATABASE_URL": database, **STEADY_LEADER}
+    settings = {"GORILLA_DATABASE_URL": database}
     async with running_page(tmp_path, **settings) as (nodes, page):
         killed = nodes.leader()
         url = nodes.url(next(name for name in nodes.names if name != killed))

@@ -24,7 +24,7 @@ from gorilla.domain.limits import (
 )
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
-from tests.support.cluster.nodes import STEADY_LEADER, Nodes
+from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.deploy.alerting import (
     RULES,
@@ -88,7 +88,7 @@ def server():
 
 @pytest.fixture
 def nodes(tmp_path, server):
-    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS, **STEADY_LEADER}
+    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS}
     with running_nodes(tmp_path, **settings) as running:
         yield running
 
@@ -104,7 +104,7 @@ def work(urls: list[str], number: int, stop: threading.Event) -> None:
 @pytest.fixture(scope="module")
 def recording(tmp_path_factory, server):
     """Ten seconds of three nodes at work."""
-    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS, **STEADY_LEADER}
+    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS}
     stop = threading.Event()
     with running_nodes(tmp_path_factory.mktemp("normal"), **settings) as running:
         urls = [running.url(name) for name in running.names]

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.docs.object_store import running_object_store
 from tests.support.docs.page_runs import follow, matches_output
@@ -23,7 +22,7 @@ RUN_APART = {"guides/fencing", "guides/go"}
 
 @pytest.fixture(scope="module")
 def settings(tmp_path_factory):
-    with running_nodes(tmp_path_factory.mktemp("cluster"), **STEADY_LEADER) as nodes:
+    with running_nodes(tmp_path_factory.mktemp("cluster")) as nodes:
         yield {
             "GORILLA": nodes.url("n2"),
             "GORILLA_ENDPOINTS": ",".join(map(nodes.url, nodes.names)),
@@ -60,7 +59,7 @@ def test_the_tutorial_works_on_a_new_cluster(tmp_path: Path):
 def test_history_examples_report_the_holder_and_the_leader(tmp_path: Path, database):
     *blocks, who_led = examples_of("operations/history")
 
-    with running_nodes(tmp_path, GORILLA_DATABASE_URL=database, **STEADY_LEADER) as nodes:
+    with running_nodes(tmp_path, GORILLA_DATABASE_URL=database) as nodes:
         assert matches_output(who_led.output, nodes.leader())
         blocks.append(replace(who_led, output=nodes.leader()))
         follow(blocks, {"GORILLA": nodes.url("n2")}, tmp_path / "home")

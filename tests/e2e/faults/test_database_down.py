@@ -7,7 +7,6 @@ import pytest
 
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
-from tests.support.cluster.nodes import STEADY_LEADER
 from tests.support.cluster.real_cluster import CALL_S_MAX, acquire, call, running_nodes
 from tests.support.storage.postgres import FAST, reachable_directory
 from tests.support.waiting import until
@@ -35,7 +34,7 @@ def metric(url: str, name: str) -> float:
 
 def test_locks_work_while_the_database_is_down_and_snapshots_catch_up(tmp_path, server):
     settings = {"GORILLA_DATABASE_URL": server.url(), "GORILLA_SNAPSHOTS_INTERVAL_S": "1"}
-    with running_nodes(tmp_path, **settings, **STEADY_LEADER) as nodes:
+    with running_nodes(tmp_path, **settings) as nodes:
         leader = nodes.url(nodes.leader())
         acquire(nodes.url("n1"), "before")
         until(lambda: locks_in_newest(leader) == 1, "a first snapshot")

@@ -9,7 +9,7 @@ import asyncio
 import pytest
 
 from tests.support.chaos.native import DiskFault, Shim, compiled
-from tests.support.cluster.nodes import STOP_S_MAX, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, STOP_S_MAX, Nodes
 from tests.support.cluster.real_cluster import acquire, call
 from tests.support.selection import long
 from tests.support.waiting import until
@@ -28,7 +28,7 @@ def library(tmp_path_factory):
 @pytest.fixture
 def cluster(tmp_path, library):
     """Three running nodes, each with a shim that can inject disk errors."""
-    nodes = Nodes(tmp_path)
+    nodes = Nodes(tmp_path, **QUICK_ELECTIONS)
     shims = {name: Shim(tmp_path / f"{name}.shim") for name in nodes.names}
     for name, shim in shims.items():
         nodes.own[name] = {"LD_PRELOAD": str(library), "CHAOS_SHIM": str(shim.path)}

@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.chaos.machine import LATE_S_MAX, Machine
 from tests.support.cluster.clients import Clients
-from tests.support.cluster.nodes import Balancer, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Balancer, Nodes
 from tests.support.cluster.real_cluster import until_states_equal
 from tests.support.selection import sized
 from tests.support.waiting import until
@@ -45,7 +45,7 @@ class Gap:
 
 @pytest.fixture
 async def cluster(tmp_path):
-    nodes = Nodes(tmp_path)
+    nodes = Nodes(tmp_path, **QUICK_ELECTIONS)
     balancer = Balancer(nodes)
     nodes.start()
     balancer.start()

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.nodes import STOP_S_MAX, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, STOP_S_MAX, Nodes
 from tests.support.cluster.real_cluster import acquire, call
 from tests.support.waiting import until
 
@@ -65,7 +65,7 @@ def let_no_file_grow(nodes: Nodes, name: str) -> None:
 
 @pytest.fixture
 def nodes(tmp_path):
-    return Nodes(tmp_path)
+    return Nodes(tmp_path, **QUICK_ELECTIONS)
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])

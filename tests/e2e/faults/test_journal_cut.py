@@ -17,7 +17,7 @@ from gorilla.consensus.journal.records import (
     decode_records,
     frame_checksum_seed,
 )
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import acquire, call, running_nodes, until_states_equal
 from tests.support.cluster.writers import (
     Session,
@@ -116,7 +116,7 @@ def test_truncated_journal_is_repaired_once_and_accepts_new_entries(stopped_node
 
 async def test_node_with_a_truncated_journal_recovers_the_entries_from_its_peers(tmp_path):
     rng = random.Random(SEED)
-    nodes = Nodes(tmp_path)
+    nodes = Nodes(tmp_path, **QUICK_ELECTIONS)
     account = WriteLedger()
     urls = [nodes.url(name) for name in nodes.names]
     try:

@@ -12,7 +12,7 @@ import time
 import pytest
 
 from tests.support.cluster.clients import find_fencing_violations
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.writers import (
     Session,
     WriteLedger,
@@ -41,7 +41,7 @@ SETTINGS = {"GORILLA_JOURNAL_COMPACT_ENTRIES": "100", "GORILLA_JOURNAL_RETAIN_EN
 
 async def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_while_writing(tmp_path):
     rng = random.Random(SEED)
-    nodes = Nodes(tmp_path, **SETTINGS)
+    nodes = Nodes(tmp_path, **SETTINGS, **QUICK_ELECTIONS)
     account = WriteLedger()
     urls = [nodes.url(name) for name in nodes.names]
     try:

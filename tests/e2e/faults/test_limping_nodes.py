@@ -14,7 +14,7 @@ import pytest
 
 from gorilla.client import Client, HeldLock
 from tests.support.chaos.native import DiskFault, Shim, compiled
-from tests.support.cluster.nodes import STEADY_LEADER, Nodes
+from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call
 from tests.support.waiting import until
 
@@ -33,7 +33,7 @@ def shims(tmp_path):
 @pytest.fixture
 def nodes(tmp_path, shims):
     """Three running nodes, whose syncs the shims can slow down."""
-    nodes = Nodes(tmp_path, **STEADY_LEADER)
+    nodes = Nodes(tmp_path)
     library = compiled("shim", tmp_path)
     for name, shim in shims.items():
         nodes.own[name] = {"LD_PRELOAD": str(library), "CHAOS_SHIM": str(shim.path)}

@@ -9,7 +9,7 @@ import pytest
 
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.cli.invoking import process
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import Reply, acquire, call, until_states_equal
 from tests.support.storage.postgres import execute, with_parts
 from tests.support.waiting import until
@@ -24,7 +24,12 @@ PATH = "/api/v1/locks"
 @pytest.fixture
 def nodes(tmp_path, database):
     # Only what a test asks for, and the one that the first leader stores at its start.
-    made = Nodes(tmp_path, GORILLA_DATABASE_URL=database, GORILLA_SNAPSHOTS_INTERVAL_S="3600")
+    made = Nodes(
+        tmp_path,
+        GORILLA_DATABASE_URL=database,
+        GORILLA_SNAPSHOTS_INTERVAL_S="3600",
+        **QUICK_ELECTIONS,
+    )
     yield made
     made.close()
 

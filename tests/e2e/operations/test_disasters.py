@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.storage.embedded_programs import find_programs, server_account
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.docs.pages import text_of
 from tests.support.needs import lacks
 from tests.support.security.certificates import Certificates
@@ -51,7 +51,7 @@ class OperatedNodes(Nodes):
     """Three nodes with their own /etc and /var, and an operator's shell."""
 
     def __init__(self, directory: Path, database: str | None) -> None:
-        super().__init__(directory)
+        super().__init__(directory, **QUICK_ELECTIONS)
         members = self.environment.pop("GORILLA_MEMBERS")
         del self.environment["GORILLA_NODE_DATA_DIR"]
         authority = Certificates(directory / "tls")

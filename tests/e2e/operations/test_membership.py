@@ -8,6 +8,7 @@ import time
 import pytest
 
 from tests.support.cluster.growing import MEMBERS, GrowingNodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.cluster.real_cluster import POLL_S, acquire, call, until_states_equal
 from tests.support.cluster.writers import (
     Session,
@@ -30,7 +31,7 @@ COMPACTING = {"GORILLA_JOURNAL_COMPACT_ENTRIES": "300", "GORILLA_JOURNAL_RETAIN_
 
 @pytest.fixture
 async def nodes(tmp_path):
-    nodes = GrowingNodes(tmp_path, 5, forming=3, **COMPACTING)
+    nodes = GrowingNodes(tmp_path, 5, forming=3, **COMPACTING, **QUICK_ELECTIONS)
     try:
         nodes.start(*nodes.forming)
         await nodes.until_ready(*nodes.forming)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.cli.invoking import gorilla
 from tests.support.cluster.lock_load import lock_load
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import call, until_states_equal
 from tests.support.security.certificates import Certificates
 from tests.support.waiting import until
@@ -38,7 +38,7 @@ def serial_of(port: int, context: ssl.SSLContext) -> str:
 async def test_a_cluster_moves_to_tls_node_by_node_and_no_request_fails(tmp_path):
     made = Certificates(tmp_path / "tls")
     trusting = ssl.create_default_context(cafile=str(made.ca))
-    nodes = Nodes(tmp_path)
+    nodes = Nodes(tmp_path, **QUICK_ELECTIONS)
     nodes.start()
     try:
         await nodes.until_ready()

@@ -12,7 +12,7 @@ from tests.support.cluster.clients import Clients
 from tests.support.cluster.filled import fill
 from tests.support.cluster.growing import GrowingNodes
 from tests.support.cluster.lock_load import lock_load
-from tests.support.cluster.nodes import STEADY_LEADER, Balancer, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Balancer, Nodes
 from tests.support.cluster.real_cluster import POLL_S, until_states_equal
 from tests.support.releases.builds import RELEASES, released_build
 from tests.support.security.certificates import Certificates
@@ -27,7 +27,7 @@ OLD, NEW = "the old secret of the cluster", "the new secret of the cluster"
 
 @pytest.fixture
 def nodes(tmp_path):
-    made = Nodes(tmp_path, GORILLA_CLUSTER_SECRET=OLD, **sized(STEADY_LEADER, {}))
+    made = Nodes(tmp_path, GORILLA_CLUSTER_SECRET=OLD, **sized({}, QUICK_ELECTIONS))
     yield made
     made.close()
 

@@ -4,7 +4,7 @@ import pytest
 
 from gorilla.client import Client
 from gorilla.domain.versions import ACCESS_LEVEL
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import acquire, call
 from tests.support.releases.builds import released_build
 from tests.support.tree import ROOT
@@ -18,7 +18,7 @@ REMEDY = f"cluster.finalise_level to {ACCESS_LEVEL}"
 @pytest.fixture
 async def nodes(tmp_path, tmp_path_factory, empty_database):
     """Nodes of 0.1.0 with a held lock."""
-    made = Nodes(tmp_path, GORILLA_DATABASE_URL=empty_database)
+    made = Nodes(tmp_path, GORILLA_DATABASE_URL=empty_database, **QUICK_ELECTIONS)
     try:
         assert made.gorillad("migrate").returncode == 0
         made.builds = dict.fromkeys(made.names, released_build("0.1.0", tmp_path_factory))

@@ -6,10 +6,11 @@ import time
 import pytest
 
 from tests.support.cluster.clients import Clients
-from tests.support.cluster.nodes import START_S_MAX, Balancer, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, START_S_MAX, Balancer, Nodes
 from tests.support.cluster.real_cluster import POLL_S, acquire, call, until_states_equal
 from tests.support.releases.builds import NEXT_LEVEL, NOOP, next_build
 from tests.support.tree import ROOT
+from tests.support.waiting import DEADLINE_S
 
 # Long: repeats the upgrade of test_upgrade.py with a future release.
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -20,7 +21,7 @@ GAP_S_MAX = 3.0
 
 @pytest.fixture
 async def cluster(tmp_path):
-    nodes = Nodes(tmp_path, GORILLA_LOCKS_REQUEST_DEADLINE_S="2.5")
+    nodes = Nodes(tmp_path, GORILLA_LOCKS_REQUEST_DEADLINE_S="2.5", **QUICK_ELECTIONS)
     balancer = Balancer(nodes)
     nodes.start()
     balancer.start()
@@ -60,8 +61,8 @@ async def levels(nodes):
     ]
 
 
-async def until(look, nodes, wanted, within_s=10.0):
-    deadline_s = time.monotonic() + within_s
+async def until_reported(look, nodes, wanted):
+    deadline_s = time.monotonic() + DEADLINE_S
     while (seen := await look(nodes)) != wanted:
         assert time.monotonic() < deadline_s, seen
         await asyncio.sleep(POLL_S)
@@ -91,17 +92,17 @@ async def test_a_cluster_is_upgraded_rolled_back_upgraded_again_and_finalised_un
     async with Clients(balancer.url) as clients:
         # Mixed: the older members never meet the command that they don't know.
         await roll(nodes, new, "n1")
-        await until(levels, nodes, [[NEXT_LEVEL, OLD_LEVEL, OLD_LEVEL]] * 3)
+        await until_reported(levels, nodes, [[NEXT_LEVEL, OLD_LEVEL, OLD_LEVEL]] * 3)
         assert await release_noop(nodes, "n1", noop) == 504
         assert all(nodes.is_running(name) for name in nodes.names)
 
         # All nodes are upgraded, but nobody has finalised, so a rollback still works, also after a
         # leader change.
         await roll(nodes, new, "n2", "n3")
-        await until(levels, nodes, [[NEXT_LEVEL, NEXT_LEVEL, NEXT_LEVEL]] * 3)
+        await until_reported(levels, nodes, [[NEXT_LEVEL, NEXT_LEVEL, NEXT_LEVEL]] * 3)
         assert await release_noop(nodes, "n2", noop) == 504
         await roll(nodes, ROOT)
-        await until(levels, nodes, [[OLD_LEVEL, OLD_LEVEL, OLD_LEVEL]] * 3)
+        await until_reported(levels, nodes, [[OLD_LEVEL, OLD_LEVEL, OLD_LEVEL]] * 3)
         assert await versions(nodes) == {OLD_LEVEL}
 
         # Upgraded again, with finalise_level set: finalised once the last node is upgraded.
@@ -109,7 +110,7 @@ async def test_a_cluster_is_upgraded_rolled_back_upgraded_again_and_finalised_un
         await roll(nodes, new, "n1", "n2")
         assert await versions(nodes) == {OLD_LEVEL}
         await roll(nodes, new, "n3")
-        await until(versions, nodes, {NEXT_LEVEL})
+        await until_reported(versions, nodes, {NEXT_LEVEL})
         assert await release_noop(nodes, "n3", noop) == 404
         gap = clients.longest_gap(started, time.monotonic())
 

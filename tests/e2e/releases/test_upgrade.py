@@ -17,7 +17,7 @@ from gorilla.wire.job_provenance import MACHINE_HEADER, JobProvenance, encode_pr
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster import forking
 from tests.support.cluster.clients import Clients
-from tests.support.cluster.nodes import START_S_MAX, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, START_S_MAX, Nodes
 from tests.support.cluster.real_cluster import Reply, acquire, call, until_states_equal
 from tests.support.releases import released_client
 from tests.support.releases.builds import NEWEST, OLDER, RELEASES, released_build
@@ -44,7 +44,7 @@ def nodes(tmp_path, empty_database):
         "GORILLA_JOURNAL_COMPACT_ENTRIES": "100",
         "GORILLA_JOURNAL_RETAIN_ENTRIES": "5",
     }
-    made = Nodes(tmp_path, **settings)
+    made = Nodes(tmp_path, **settings, **QUICK_ELECTIONS)
     yield made
     made.close()
 

@@ -34,12 +34,13 @@ from tests.support.api.costly import (
     oversized_values,
 )
 from tests.support.api.history import build_history
-from tests.support.api.server import MemorySnapshots, RawResponse, raw_connection, send_raw, until
+from tests.support.api.server import MemorySnapshots, RawResponse, raw_connection, send_raw
 from tests.support.costs.work import Meter
 from tests.support.selection import long, sized
 from tests.support.service.acquiring import request_lock
 from tests.support.service.history import MemoryHistory
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 # Each of these bounds is at most about a tenth of a second.
 CALLS_AT_ONCE_MAX = 250_000
@@ -241,7 +242,7 @@ async def test_burst_of_waits_on_64_held_locks_takes_bounded_work_and_so_do_late
         with probe.meter.counted() as work:
             for _, writer in links:
                 writer.write(request)
-            await until(lambda: len(waiters) == jobs, 60)
+            await eventually(lambda: len(waiters) == jobs, within_s=60)
         assert work.calls_at_once <= CALLS_AT_ONCE_MAX
 
         for view in probe.samples.values():

@@ -11,9 +11,10 @@ from gorilla.domain.access import AccessGrant, Right
 from gorilla.service.access.authentication import AccessMode, CertificateRule, CertificateRules
 from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.secured import TlsFixture
-from tests.support.api.server import RawResponse, raw_connection, read_raw, until
+from tests.support.api.server import RawResponse, raw_connection, read_raw
 from tests.support.security.certificates import Certificates
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 BODY = b'{"owner":"anna","timeout":30}'
 RULES = CertificateRules(
@@ -165,13 +166,13 @@ async def test_removing_a_ca_ends_the_connections_and_waits_of_its_clients_only(
         table = api.node.replica.table
         await api.acquire("root", "db")
         old_writer.write(head.encode() + body)
-        await until(lambda: bool(table.waiters))
+        await eventually(lambda: bool(table.waiters))
 
         trust(secured, new)
         new_writer.write(WHOAMI)
 
         assert (await read_raw(new_reader)).json["identity"] == "cert:boss"
-        await until(lambda: not table.waiters)
+        await eventually(lambda: not table.waiters)
         with pytest.raises((asyncio.IncompleteReadError, ConnectionError)):
             await read_raw(old_reader)
 

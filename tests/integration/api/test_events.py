@@ -12,10 +12,11 @@ from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import StreamEndReason
 from gorilla.service.events import EventLog, EventService
 from gorilla.wire.events import StreamBody
-from tests.support.api.server import running_api, until
+from tests.support.api.server import running_api
 from tests.support.api.streams import EventStreamParser, watching
 from tests.support.service.node import Node
 from tests.support.service.stalls import ignore_stalls
+from tests.support.waiting import eventually
 
 EVENTS = "/api/v1/events"
 WATCHERS = 1_000
@@ -270,17 +271,17 @@ async def test_a_node_that_stops_ends_its_streams_promptly():
 
         assert await stream.until_end() == []
         assert stream.ended
-        await until(lambda: api.feed.watcher_count == 0)
+        await eventually(lambda: api.feed.watcher_count == 0)
 
 
 async def test_a_watcher_beyond_the_limit_gets_503():
     async with api_with(watchers_max=2) as api:
         async with watching(api.port), watching(api.port):
-            await until(lambda: api.feed.watcher_count == 2)
+            await eventually(lambda: api.feed.watcher_count == 2)
             refused = await api.ask("GET", EVENTS)
         assert (refused.status, refused.json["code"]) == (503, "overloaded")
         assert "http.max_watchers" in refused.json["detail"]
-        await until(lambda: api.feed.watcher_count == 0)
+        await eventually(lambda: api.feed.watcher_count == 0)
         async with watching(api.port) as again:
             assert "200 OK" in again.head
 
@@ -290,7 +291,7 @@ async def test_a_disconnected_reader_is_removed_at_once():
         async with watching(api.port) as stream:
             await stream.take(1)
             assert api.feed.watcher_count == 1
-        await until(lambda: api.feed.watcher_count == 0)
+        await eventually(lambda: api.feed.watcher_count == 0)
         assert api.feed.counts.ended[StreamEndReason.GONE] == 1
 
 
@@ -323,7 +324,7 @@ async def test_a_reader_that_does_not_read_is_cut_off_and_others_do_not_notice()
         watching(api.port) as good,
         slow_connection(api.port) as slow,
     ):
-        await until(lambda: api.feed.watcher_count == 2)
+        await eventually(lambda: api.feed.watcher_count == 2)
         seen = asyncio.ensure_future(read_until_slow_reader_is_dropped(api, good))
         round_number = 0
         while not api.feed.counts.ended[StreamEndReason.SLOW]:
@@ -369,7 +370,7 @@ async def test_a_thousand_watchers_at_once_get_every_event_in_order():
     events = 300
     async with api_with() as api, contextlib.AsyncExitStack() as opened:
         streams = [await opened.enter_async_context(watching(api.port)) for _ in range(WATCHERS)]
-        await until(lambda: api.feed.watcher_count == WATCHERS)
+        await eventually(lambda: api.feed.watcher_count == WATCHERS)
 
         async def read(stream):
             return [event.number for event in (await stream.take(1 + events))[1:]]

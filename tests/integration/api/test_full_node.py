@@ -23,11 +23,11 @@ from tests.support.api.server import (
     read_raw,
     running_api,
     send_raw,
-    until,
 )
 from tests.support.api.streams import watching
 from tests.support.service.node import Fate, Node, acquired, on_virtual_time, turns
 from tests.support.service.stalls import ignore_stalls
+from tests.support.waiting import eventually
 
 LIMITS = HttpLimits(waits_max=2, priority_waits_max=3, connections_max=11, head_s_max=60)
 """The server is crowded from seven connections on, and protects four of holders."""
@@ -62,7 +62,9 @@ class FullNode:
         table = self.api.node.replica.table
         before = {waiter.secret for waiter in table.waiters.copy_waiters()}
         reader, _ = await self.send(data)
-        await until(lambda: {waiter.secret for waiter in table.waiters.copy_waiters()} - before)
+        await eventually(
+            lambda: {waiter.secret for waiter in table.waiters.copy_waiters()} - before
+        )
         return reader
 
     async def idle_after(self, data: bytes) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -145,11 +147,11 @@ async def test_a_waiter_whose_place_is_kept_is_admitted_beyond_the_limit_of_conn
     async with full_node() as full:
         for _ in range(LIMITS.connections_max - 1):
             await full.send(b"GET")
-        await until(lambda: len(full.api.connections.open) == LIMITS.connections_max - 1)
+        await eventually(lambda: len(full.api.connections.open) == LIMITS.connections_max - 1)
         assert (await full.ask(wait("second", wait=0.01, keepPlace=5))).status == 409
-        await until(lambda: full.api.server.connection_count < LIMITS.connections_max)
+        await eventually(lambda: full.api.server.connection_count < LIMITS.connections_max)
         await full.send(b"GET")
-        await until(lambda: len(full.api.connections.open) == LIMITS.connections_max)
+        await eventually(lambda: len(full.api.connections.open) == LIMITS.connections_max)
         assert (await full.ask(request("GET", LOCK))).status == 503
 
         await full.queue(wait("second"))
@@ -164,12 +166,12 @@ async def test_overload_sheds_newcomers_but_not_a_waiter_that_has_a_place():
         node.consensus.fate = Fate.DELAY
         for number in range(ADMISSION_LIMIT_MIN):
             await full.send(request("PUT", f"{LOCK}{number}/{full.token}", {"timeout": 9}))
-        await until(lambda: node.proposals.pending >= ADMISSION_LIMIT_MIN)
+        await eventually(lambda: node.proposals.pending >= ADMISSION_LIMIT_MIN)
         node.proposals.admission.limit = 0
         assert "can't respond in time" in (await full.ask(wait("third"))).json["detail"]
 
         await full.send(wait("moved"))
-        await until(lambda: len(full.waits) == 1)
+        await eventually(lambda: len(full.waits) == 1)
 
         node.proposals.admission.most = node.proposals.pending
         assert (await full.ask(wait("moved"))).status == 503
@@ -249,15 +251,15 @@ async def test_a_crowded_node_closes_probes_first_and_holders_last(monkeypatch):
             return sum(not reader.at_eof() for reader, _ in connections)
 
         holders += await hold(3)
-        await until(lambda: count_open(probes) == 0)
+        await eventually(lambda: count_open(probes) == 0)
         assert (count_open(readers), count_open(holders)) == (2, 4)
 
         holders += await hold(4, 5)
-        await until(lambda: count_open(readers) == 0)
+        await eventually(lambda: count_open(readers) == 0)
         assert count_open(holders) == 6
 
         holders += await hold(6, 7)
-        await until(lambda: count_open(holders[:2]) == 0)
+        await eventually(lambda: count_open(holders[:2]) == 0)
         assert count_open(holders[2:]) == 6
 
 
@@ -294,7 +296,7 @@ def test_holders_and_monitors_are_served_beyond_the_limit_of_connections(
 
             for _ in range(LIMITS.connections_max):
                 await full.send(b"GET")
-            await until(lambda: len(full.api.connections.open) == LIMITS.connections_max)
+            await eventually(lambda: len(full.api.connections.open) == LIMITS.connections_max)
 
             assert (await ask("GET", LOCK)).status == 503
             assert (await ask("GET", "/_ready")).status == 200
@@ -303,7 +305,7 @@ def test_holders_and_monitors_are_served_beyond_the_limit_of_connections(
             release = {"method": "DELETE", "path": f"{LOCK}/{token}"}
             batch = await ask("POST", "/api/v1/batch", {"operations": [release]})
             assert batch.json["results"] == [{"status": 204}]
-            await until(lambda: full.api.server.connection_count == LIMITS.connections_max)
+            await eventually(lambda: full.api.server.connection_count == LIMITS.connections_max)
             assert not full.api.connections.refused
 
     with asyncio.Runner(loop_factory=new_loop) as runner:

@@ -9,9 +9,10 @@ from gorilla.domain.access import Right
 from gorilla.service.locks import overviews, overviews as lock_search, overviews as overview_figures
 from gorilla.service.locks.concerns import ConcernSettings
 from tests.support.api.access import grant, guarded_api
-from tests.support.api.server import running_api, until
+from tests.support.api.server import running_api
 from tests.support.client.faces import FACES, open_client
 from tests.support.service.node import Node, acquired
+from tests.support.waiting import eventually
 
 
 def names(held):
@@ -251,7 +252,7 @@ async def test_holder_that_stops_extending_is_not_flagged_if_its_waiters_accept_
         pool = api.ask("POST", "/api/v1/any-lock", json={**asked, "resources": ["gpu0", "gpu1"]})
         one = api.ask("POST", "/api/v1/locks/gpu1", json={**asked, "owner": "ben"})
         waits = [asyncio.create_task(each) for each in (pool, one)]
-        await until(lambda: len(api.node.replica.table.waiters) == 2)
+        await eventually(lambda: len(api.node.replica.table.waiters) == 2)
         api.node.clock.skew_s += 1.1
         await acquired(api.node, "carla", "later")
         found = [watch.concern_for(lock) is not None for lock in ("gpu0", "gpu1")]
@@ -312,7 +313,7 @@ async def test_wait_for_any_of_several_locks_is_listed_once_and_not_reported_as_
         for path, fields in requests:
             body = {"owner": f"ci-{len(waits)}", "timeout": 60, "wait": 30, **fields}
             waits.append(asyncio.create_task(api.ask("root", "POST", f"/api/v1/{path}", json=body)))
-            await until(lambda: len(api.node.replica.table.waiters) == len(waits))
+            await eventually(lambda: len(api.node.replica.table.waiters) == len(waits))
         whole = (await api.ask("root", "GET", "/api/v1/overview?limit=4")).json
         part = (await api.ask("some", "GET", "/api/v1/overview")).json
         why = (await api.ask("root", "GET", "/api/v1/locks/phones%2F1/explain")).json
@@ -347,7 +348,7 @@ async def test_free_locks_route_lists_recently_used_locks_that_can_be_acquired_n
         await acquired(api.node, "anna", "gpu/held")
         group = {"resources": ["gpu/held", "gpu/kept"], "owner": "ben", "timeout": 60, "wait": 30}
         wait = asyncio.create_task(api.ask("root", "POST", "/api/v1/locks", json=group))
-        await until(lambda: len(api.node.replica.table.waiters) == 1)
+        await eventually(lambda: len(api.node.replica.table.waiters) == 1)
         gpus = await free("root", "prefix=gpu/&limit=2")
         everything, visible = await free("root", ""), await free("some", "")
         wait.cancel()

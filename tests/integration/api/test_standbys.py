@@ -6,7 +6,7 @@ from gorilla.api.events.frames import event_body
 from gorilla.cli.lock.watch import _format_event_detail
 from gorilla.domain.events import LeftEvent
 from tests.support.api.history import running_history_api
-from tests.support.api.server import until
+from tests.support.waiting import eventually
 
 
 async def test_waiter_for_a_finished_job_gets_already_done_and_is_not_recorded_as_failed():
@@ -19,9 +19,9 @@ async def test_waiter_for_a_finished_job_gets_already_done_and_is_not_recorded_a
 
         held = await start("web-1", 0)
         assert (await start("impatient", 0.01))["code"] == "wait_timeout"
-        await until(lambda: not api.node.replica.table.waiters)
+        await eventually(lambda: not api.node.replica.table.waiters)
         standby = asyncio.create_task(start("web-2", 30))
-        await until(lambda: len(api.node.replica.table.waiters) == 1)
+        await eventually(lambda: len(api.node.replica.table.waiters) == 1)
         await api.ask("DELETE", f"/api/v1/locks/backup/{held['token']}?exitCode=0")
         assert (await standby)["code"] == "already_done"
         while await past.writer.step() or past.writer.health().behind:

@@ -10,8 +10,8 @@ from gorilla.cli.run.watchers import TokenWatcher
 from gorilla.client.settings import ClientSettings
 from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api
-from tests.support.api.server import until
 from tests.support.cli.invoking import clean
+from tests.support.waiting import eventually
 
 TIMEOUT_S = 60.0
 HOUR_MS = 3_600_000
@@ -46,9 +46,9 @@ async def test_running_job_warns_once_of_a_rotation_and_then_of_a_revocation():
             assert await asyncio.to_thread(watcher._first_check_done.wait, TIMEOUT_S)
             assert told == []
             await api.node.tokens.rotate("ci", overlap_ms=HOUR_MS)
-            await until(lambda: len(told) > 0, TIMEOUT_S)
+            await eventually(lambda: len(told) > 0, within_s=TIMEOUT_S)
             await api.node.tokens.revoke("ci")
-            await until(lambda: "no longer accepted" in told[-1], TIMEOUT_S)
+            await eventually(lambda: "no longer accepted" in told[-1], within_s=TIMEOUT_S)
         finally:
             watcher.stop(0.0)
 

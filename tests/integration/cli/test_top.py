@@ -11,8 +11,9 @@ from gorilla.cli.terminal.tables import render_view
 from gorilla.service.locks import overviews
 from gorilla.service.locks.concerns import ConcernSettings
 from gorilla.service.locks.overviews import OverviewStatistics
-from tests.support.api.server import running_api, until
+from tests.support.api.server import running_api
 from tests.support.client.faces import open_client
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -76,7 +77,7 @@ async def test_top_and_lock_show_say_why_a_lock_needs_attention():
             )
             asked = {"owner": "ben", "timeout": 60, "wait": 60}
             waits.append(asyncio.create_task(api.ask("POST", f"/api/v1/locks/{lock}", json=asked)))
-            await until(lambda: len(api.node.replica.table.waiters) == len(waits))
+            await eventually(lambda: len(api.node.replica.table.waiters) == len(waits))
         api.node.clock.skew_s += 4.1
         run = await face(lambda c: c.acquire("cron", owner="carla", timeout=60, once_for="night"))
         await api.ask("DELETE", f"/api/v1/locks/cron/{run.token}?exitCode=3")
@@ -112,7 +113,7 @@ async def test_top_shows_a_wait_for_any_of_several_locks_only_once():
         waits = []
         for path, body in requests:
             waits.append(asyncio.create_task(api.ask("POST", path, json=body | wait)))
-            await until(lambda: len(api.node.replica.table.waiters) == len(waits))
+            await eventually(lambda: len(api.node.replica.table.waiters) == len(waits))
         content = await face(lambda c: top.TopPageCollector(c, None).collect())
         for task in waits:
             task.cancel()

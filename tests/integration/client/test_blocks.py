@@ -12,8 +12,9 @@ import pytest
 
 from gorilla.client import AlreadyHeld, AsyncClient, Client, LockHeld, LockLost, WaitTimeout
 from tests.support.api.direct import request_json
-from tests.support.api.server import RunningApi, running_api, until
+from tests.support.api.server import RunningApi, running_api
 from tests.support.service.node import Fate
+from tests.support.waiting import eventually
 
 Thread = Callable[..., Any]
 
@@ -139,7 +140,7 @@ async def test_second_acquire_in_one_thread_waits_until_the_first_is_released():
         lock = client.lock("db", timeout=30, wait=20)
         first = await one(lock.acquire)
         second = asyncio.ensure_future(one(lock.acquire))
-        await until(lambda: len(api.node.replica.table.waiters.queue("db")) == 1)
+        await eventually(lambda: len(api.node.replica.table.waiters.queue("db")) == 1)
         await two(first.release)
         await two((await second).release)
 
@@ -197,7 +198,7 @@ async def test_second_thread_does_not_request_a_lock_whose_release_is_in_flight(
         consensus = api.node.consensus
         consensus.fate, offers = Fate.DELAY, len(consensus.offered)
         releasing = one(first.release)
-        await until(lambda: len(consensus.offered) > offers)
+        await eventually(lambda: len(consensus.offered) > offers)
         try:
             with pytest.raises(AlreadyHeld):
                 await two(lock.acquire)
@@ -238,7 +239,7 @@ async def test_block_in_another_thread_fails_after_close_and_then_releases_its_l
 
         await asyncio.to_thread(client.close)
 
-        await until(lambda: bool(losses))
+        await eventually(lambda: bool(losses))
         assert holders(api) == [1]
         with pytest.raises(LockLost, match="closed"):
             await worker(ends, work)
@@ -323,7 +324,7 @@ async def test_blocks_that_end_together_after_close_share_one_runtime(in_session
         async with AsyncClient(api.base_url) as client, contextlib.AsyncExitStack() as stack:
             factory = await stack.enter_async_context(client.session(600)) if in_session else client
             blocks = [asyncio.ensure_future(work(factory, name)) for name in names]
-            await until(lambda: len(entered) == len(names))
+            await eventually(lambda: len(entered) == len(names))
         assert all(holders(api, name) for name in names)
         make_runtime = Mock(wraps=client._runtimes._make)
         monkeypatch.setattr(client._runtimes, "_make", make_runtime)

@@ -17,10 +17,11 @@ from gorilla.wire.events import (
     PositionEventBody,
     ReleasedEventBody,
 )
-from tests.support.api.server import running_api, until
+from tests.support.api.server import running_api
 from tests.support.client.faces import FACES, Face, open_client
 from tests.support.network.lines import Line, State, line_to
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(params=FACES)
@@ -183,7 +184,7 @@ async def test_closing_a_watch_interrupts_its_wait_for_events(kind):
     async with watching(kind) as (_node, lines, watch):
         await watch.next()
         rest = asyncio.create_task(remaining_events(watch))
-        await until(lambda: lines[0].connections > 0)
+        await eventually(lambda: lines[0].connections > 0)
 
         await watch.close()
 
@@ -217,7 +218,7 @@ async def test_exception_while_iterating_events_closes_the_stream(kind):
         for _ in range(3):
             with pytest.raises(ZeroDivisionError):
                 await face(leaves if face.is_blocking else leaves_async)
-        await until(lambda: not line.is_used)
+        await eventually(lambda: not line.is_used)
         if face.is_blocking:
             assert not list(face.client._io._attempts)
 
@@ -235,7 +236,7 @@ async def test_closing_the_client_disconnects_an_unread_watch(kind):
 
         await face.close()
 
-        await until(lambda: not line.is_used)
+        await eventually(lambda: not line.is_used)
         del watch, face
         gc.collect()
     assert said == []

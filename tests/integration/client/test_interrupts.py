@@ -5,7 +5,6 @@ trace function counts the lines, and raises at a different line in each run.
 """
 
 import asyncio
-import contextlib
 import dis
 import gc
 import sys
@@ -19,7 +18,8 @@ import pytest
 
 import gorilla.client
 from gorilla.client import AsyncClient, Client
-from tests.support.api.server import RunningApi, running_api, until
+from tests.support.api.server import RunningApi, running_api
+from tests.support.waiting import eventually
 
 OWN = str(Path(gorilla.client.__file__).parent)
 STEPS_MAX = 20_000
@@ -175,9 +175,7 @@ async def interrupt_at_each_line(
         if place is None:
             break
         places.add(place)
-        with contextlib.suppress(TimeoutError):
-            await until(lambda: is_free(api), 5.0)
-        assert is_free(api), f"held after line {number}, {place}"
+        await eventually(lambda: is_free(api), f"free after line {number}, {place}")
     assert len(places) > 10
 
 
@@ -242,7 +240,7 @@ async def test_interrupting_a_block_exit_at_any_line_leaves_no_lock_held():
             sys.settrace(None)
             kept.append(task.exception())
             assert isinstance(kept[-1], Alarm)
-            await until(lambda: is_free(api), 5.0)
+            await eventually(lambda: is_free(api))
 
 
 async def test_wait_interrupted_while_finishing_does_not_prevent_closing_the_client():
@@ -258,4 +256,4 @@ async def test_wait_interrupted_while_finishing_does_not_prevent_closing_the_cli
             with pytest.raises(Alarm):
                 await client.lock("db", timeout=1, wait=5).acquire()
             held.check()
-        await until(lambda: is_free(api), 20.0)
+        await eventually(lambda: is_free(api))

@@ -12,12 +12,13 @@ from gorilla.client import Client, Conflict, Deadlock, NotFound, QuotaExceeded
 from gorilla.client.outer_holds import OUTER_HOLDS_VARIABLE, OuterHold, encode_outer_holds
 from gorilla.domain.table import LockTable
 from tests.support.api.access import guarded_api
-from tests.support.api.server import running_api, until
+from tests.support.api.server import running_api
 from tests.support.client.faces import FACES, open_client
 from tests.support.client.older import refuses_what_is_new
 from tests.support.client.scripted import problem
 from tests.support.client.stub_server import answers, stub
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(params=FACES)
@@ -94,7 +95,7 @@ async def test_deadlock_involving_a_lock_held_by_an_enclosing_run_is_detected(ki
         other = asyncio.create_task(
             face(lambda c: c.acquire("a", owner="other", timeout=9, wait=40))
         )
-        await until(lambda: api.node.replica.table.waiters.queue("a"), 30.0)
+        await eventually(lambda: api.node.replica.table.waiters.queue("a"))
         around = OuterHold(resource="a", owner="outer", fencing_token=a.id, granted_at=a.created_at)
         monkeypatch.setenv(OUTER_HOLDS_VARIABLE, encode_outer_holds([], around))
 

@@ -11,9 +11,10 @@ import pytest
 
 from gorilla.api.router import Router
 from gorilla.client import Client
-from tests.support.api.server import running_api, until
+from tests.support.api.server import running_api
 from tests.support.client.faces import FACES, open_client
 from tests.support.client.stub_server import is_silent, stub
+from tests.support.waiting import eventually
 
 HOLDS = 60
 
@@ -26,7 +27,7 @@ async def test_many_locks_are_extended_and_released_by_few_requests(kind):
             for n in range(HOLDS)
         ]
         before, tokens = api.server.request_count, [lock.token for lock in held]
-        await until(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)), 30.0)
+        await eventually(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)))
         extending = api.server.request_count - before
         await face.close()
         releasing = api.server.request_count - before - extending
@@ -47,7 +48,7 @@ async def test_locks_are_extended_and_released_at_a_node_without_the_batch_route
             for n in range(HOLDS)
         ]
         tokens = [lock.token for lock in held]
-        await until(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)), 30.0)
+        await eventually(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)))
         assert all(lock.remaining() > 0 for lock in held)
         await face.close()
         assert not (await api.ask("GET", "/api/v1/locks")).json["locks"]
@@ -88,11 +89,11 @@ async def test_on_extended_can_release_the_lock_after_a_release_request(kind):
         lock = face.client.lock("job", timeout=4, on_extended=called)
         held = await face(lambda _client: lock.acquire())
         await face(lambda client: client.request_release("job", owner="bert"))
-        await until(done.is_set, 30.0)
+        await eventually(done.is_set)
 
         assert api.node.replica.table.holders("job") == ()
         assert held.lost is None
-    await until(lambda: not keeper_threads())
+    await eventually(lambda: not keeper_threads())
     assert threading.active_count() <= before + 2
     assert not [task for task in asyncio.all_tasks() if "keeper" in task.get_name()]
 
@@ -115,7 +116,7 @@ async def test_short_holds_share_one_thread_that_ends_with_their_client():
         [thread] = await asyncio.to_thread(work, api.base_url) - earlier
 
         assert api.server.request_count == 2 * 21
-        await until(lambda: not thread.is_alive())
+        await eventually(lambda: not thread.is_alive())
 
 
 async def test_blocking_callbacks_delay_neither_extensions_nor_loss_notifications():
@@ -134,12 +135,12 @@ async def test_blocking_callbacks_delay_neither_extensions_nor_loss_notification
     async with running_api() as api, open_client("blocking", api.base_url) as face:
         try:
             *gone, kept = await face(lambda c: [c.lock(one, **options).acquire() for one in names])
-            await until(lambda: blocked == names, 20.0)
+            await eventually(lambda: blocked == names)
             token = kept.token
             for held in gone:
                 await face(lambda c, name=held.resource: c.force_release(name, "a test"))
 
-            await until(lambda: lost == names - {kept.resource} and kept.token != token, 20.0)
+            await eventually(lambda: lost == names - {kept.resource} and kept.token != token)
         finally:
             may_end.set()
 
@@ -162,10 +163,10 @@ async def test_hanging_extension_of_a_long_lease_does_not_delay_a_short_lease():
         try:
             long._hold.sent_s -= 600  # so that it is due
             long._report_loss_or_reschedule()
-            await until(is_hanging.is_set, 20.0)
+            await eventually(is_hanging.is_set)
             token = short.token
 
-            await until(lambda: short.token != token, 20.0)
+            await eventually(lambda: short.token != token)
         finally:
             may_end.set()
 
@@ -235,7 +236,9 @@ async def test_background_undo_that_hangs_delays_neither_the_exit_nor_close(kind
             *command, stdin=subprocess.PIPE, stderr=subprocess.PIPE
         )
         try:
-            await until(lambda: any(request.method == "GET" for request in node.requests), 60.0)
+            await eventually(
+                lambda: any(request.method == "GET" for request in node.requests), within_s=60.0
+            )
             _, errors = await asyncio.wait_for(program.communicate(b"\n"), 60)
         finally:
             if program.returncode is None:
@@ -306,7 +309,7 @@ async def test_forked_child_works_only_on_its_own_leftovers(kind):
             *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
         try:
-            await until(lambda: len(list_read_locks()) >= 2, 60.0)
+            await eventually(lambda: len(list_read_locks()) >= 2, within_s=60.0)
         finally:
             await asyncio.wait_for(program.communicate(b".."), 60)  # a byte ends each process
 

@@ -11,9 +11,10 @@ import pytest
 
 from gorilla.client import AsyncClient, Client, ClosedError, Unavailable, WaitTimeout
 from gorilla.client.core import limits, retry
-from tests.support.api.server import running_api, until
+from tests.support.api.server import running_api
 from tests.support.client.faces import FACES, Face, open_client
 from tests.support.client.stub_server import OK, Handler, sends, stub
+from tests.support.waiting import eventually
 
 REQUESTS, WAITS = 3, 5
 LONG_TIMEOUTS = {"attempt_s": 30.0, "deadline_s": 60.0}
@@ -90,7 +91,7 @@ async def test_calls_beyond_the_limit_queue_in_the_client_and_share_its_connecti
     ):
         calls = [started(face, release_alone) for _ in range(20)]
         limit = face.client._requester._limits._by_method["DELETE"]
-        await until(lambda: limit.queued + len(node.requests) == 20)
+        await eventually(lambda: limit.queued + len(node.requests) == 20)
         may_answer.set()
         await asyncio.gather(*calls)
 
@@ -105,7 +106,7 @@ async def test_call_that_times_out_in_the_client_queue_is_not_sent_and_names_the
         open_client(kind, node.url, **LONG_TIMEOUTS) as face,
     ):
         before = [started(face, release_alone) for _ in range(REQUESTS)]
-        await until(lambda: len(node.requests) == REQUESTS)
+        await eventually(lambda: len(node.requests) == REQUESTS)
         face.client._requester.settings = type(face.client.settings)(deadline_s=0.2)
 
         with pytest.raises(Unavailable, match="this client: 3 other requests") as caught:
@@ -122,7 +123,7 @@ async def test_unanswered_acquires_do_not_delay_a_release(kind):
     acts = [*[after(never)] * REQUESTS, sends(OK)]
     async with stub(*acts) as node, open_client(kind, node.url, **LONG_TIMEOUTS) as face:
         stuck = [started(face, acquires("a")) for _ in range(REQUESTS)]
-        await until(lambda: len(node.requests) == REQUESTS)
+        await eventually(lambda: len(node.requests) == REQUESTS)
         stuck += [started(face, acquires("a")) for _ in range(5)]
 
         await face(lambda c: c.release("b", "t"))
@@ -160,7 +161,7 @@ async def test_waits_beyond_the_limit_block_no_other_calls_and_are_all_served(ki
         crowd = [asyncio.create_task(takes_turn(f"w{n}")) for n in range(WAITS + 4)]
         await waiters(other, "a", WAITS)
         last = started(face, acquires("b", wait=120))
-        await until(lambda: queued(face) == 5)
+        await eventually(lambda: queued(face) == 5)
 
         own = await face(lambda c: c.extend("own", own.token, 700))
         await face(lambda c: c.release("own", own.token))
@@ -188,7 +189,7 @@ async def test_waiters_keep_their_queue_order_across_long_polls(kind):
             crowd.append(started(face, acquires("a", f"w{number}", wait=120)))
             await waiters(other, "a", number + 1)
         recorder = RequestRecorder(face.client)
-        await until(lambda: len(recorder.sent) >= 3 * WAITS)
+        await eventually(lambda: len(recorder.sent) >= 3 * WAITS)
 
         assert await waiters(other, "a", WAITS) == [f"w{number}" for number in range(WAITS)]
         assert all(call.wait_s for call in recorder.sent)
@@ -211,12 +212,12 @@ async def test_waiter_that_keeps_its_queue_position_also_keeps_its_client_concur
         with pytest.raises(WaitTimeout):
             await face(acquires("a", "back", wait=0.05, keep_place=5, idempotency_key=key))
         crowd.append(started(face, acquires("a", "late", wait=120)))
-        await until(lambda: queued(face) == 1)
+        await eventually(lambda: queued(face) == 1)
         recorder = RequestRecorder(face.client)
 
         crowd.append(started(face, acquires("a", "back", wait=120, idempotency_key=key and "next")))
 
-        await until(lambda: any(b'"back"' in call.body for call in recorder.sent))
+        await eventually(lambda: any(b'"back"' in call.body for call in recorder.sent))
         assert all(call.wait_s for call in recorder.sent if b'"back"' in call.body)
         assert queued(face) == 1
         await face.close()

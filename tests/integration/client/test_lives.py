@@ -13,9 +13,10 @@ from collections.abc import AsyncIterator
 import pytest
 
 from gorilla.client import AsyncClient, Client, ClosedError
-from tests.support.api.server import RunningApi, running_api, until
+from tests.support.api.server import RunningApi, running_api
 from tests.support.client.faces import FACES, Face, open_client
 from tests.support.client.stub_server import hangs_up, is_silent, stub
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(params=FACES)
@@ -34,7 +35,7 @@ async def queueing(kind: str) -> AsyncIterator[tuple[RunningApi, Face, "asyncio.
         await face(lambda c: c.acquire("job", owner="anna", timeout=60))
         asking = face(lambda c: c.acquire("job", owner="bert", timeout=60, wait=60))
         waiting = asyncio.create_task(asking)
-        await until(lambda: len(queue(api)) == 1)
+        await eventually(lambda: len(queue(api)) == 1)
         yield api, face, waiting
 
 
@@ -44,14 +45,14 @@ async def test_closing_aborts_a_wait_and_removes_it_from_the_queue(kind):
 
         with pytest.raises(ClosedError):
             await asyncio.wait_for(waiting, 2.0)
-        await until(lambda: not queue(api))
+        await eventually(lambda: not queue(api))
 
 
 async def test_closing_just_as_a_wait_times_out_raises_only_closed_error():
     async with stub(is_silent) as node, open_client("async", node.url, attempt_s=0.1) as face:
         io, waiting = face.client._io, face(lambda c: c.acquire("a", owner="o", timeout=3, wait=9))
         asking = asyncio.create_task(waiting)
-        await until(lambda: bool(node.requests))
+        await eventually(lambda: bool(node.requests))
         [attempt] = io._waits
         attempt.timeout._on_timeout()
         io.abort_waits()
@@ -63,14 +64,14 @@ async def test_closing_just_as_a_wait_times_out_raises_only_closed_error():
 async def test_closing_aborts_calls_that_await_a_response_or_back_off(kind):
     async with stub(is_silent) as node, open_client(kind, node.url, "http://127.0.0.1:1") as face:
         asking = asyncio.create_task(face(lambda c: c.release("a", "t")))
-        await until(lambda: len(node.requests) == 1)
+        await eventually(lambda: len(node.requests) == 1)
         await face.close()
         with pytest.raises(ClosedError):
             await asyncio.wait_for(asking, 2.0)
 
     async with stub(hangs_up) as node, open_client(kind, node.url, deadline_s=60.0) as face:
         pausing = asyncio.create_task(face(lambda c: c.release("a", "t")))
-        await until(lambda: len(node.requests) >= 5)
+        await eventually(lambda: len(node.requests) >= 5)
         await face.close()
         with pytest.raises(ClosedError):
             await asyncio.wait_for(pausing, 2.0)
@@ -105,7 +106,7 @@ async def test_a_task_that_is_cancelled_leaves_the_queue_at_once():
 
         with pytest.raises(asyncio.CancelledError):
             await waiting
-        await until(lambda: not queue(api))
+        await eventually(lambda: not queue(api))
 
 
 SCRIPT_WAITS = """
@@ -127,11 +128,11 @@ async def test_a_program_that_is_interrupted_leaves_the_queue_at_once():
             sys.executable, "-c", SCRIPT_WAITS, api.base_url,
             stdout=asyncio.subprocess.PIPE,
         )  # fmt: skip
-        await until(lambda: len(queue(api)) == 1, 20.0)
+        await eventually(lambda: len(queue(api)) == 1)
 
         program.send_signal(signal.SIGINT)
 
-        await until(lambda: not queue(api))
+        await eventually(lambda: not queue(api))
         told, _ = await asyncio.wait_for(program.communicate(), 10.0)
         assert (told, program.returncode) == (b"interrupted\n", 0)
 
@@ -355,7 +356,7 @@ async def test_child_process_exit_and_unfinished_with_block_print_no_spurious_wa
             capture_output=True, text=True, timeout=60, check=False,
         )  # fmt: skip
         assert (done.stdout, done.stderr) == (said, "")
-        await until(lambda: not api.node.replica.table.holders("job"))
+        await eventually(lambda: not api.node.replica.table.holders("job"))
 
 
 def test_async_client_refuses_a_second_open_event_loop(caplog: pytest.LogCaptureFixture):

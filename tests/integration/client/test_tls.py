@@ -9,11 +9,11 @@ import pytest
 
 from gorilla.client import ClosedError, OutcomeUnknown, Unauthenticated, Unavailable
 from gorilla.client.transports import common
-from tests.support.api.server import until
 from tests.support.client.faces import FACES, open_client
 from tests.support.client.scripted import problem
 from tests.support.client.stub_server import OK, answers, is_silent, sends, stub
 from tests.support.network.tls import make_certificate
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(params=FACES)
@@ -124,7 +124,7 @@ async def test_wait_over_tls_is_retried_when_its_node_freezes(kind, files, monke
             asking = asyncio.create_task(
                 face(lambda c: c.acquire("a", owner="o", timeout=30, wait=60))
             )
-            await until(lambda: len(node.requests) >= 2)
+            await eventually(lambda: len(node.requests) >= 2)
             await face.close()
             with pytest.raises(ClosedError):
                 await asyncio.wait_for(asking, 3.0)

@@ -16,11 +16,11 @@ from gorilla.identity.issuers import TrustedIssuers
 from gorilla.service.access.authentication import AccessMode, AccessRuleKind, ConfiguredAccessRule
 from gorilla.service.time import SystemClock
 from tests.support.api.access import grant, guarded_api
-from tests.support.api.server import until
 from tests.support.client.faces import FACES, open_client
 from tests.support.client.stub_server import answers, stub
 from tests.support.security.issuer import RUNNER_SECRET, running_issuer
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 TOKENS = 6
 """This many tokens last longer than the lock would without an extension."""
@@ -100,7 +100,7 @@ async def test_lock_stays_held_while_short_lived_oidc_tokens_are_renewed(kind, m
 
         async def hold_async(client):
             async with client.lock("deploy/a", timeout=4, on_lost=on_lost) as held:
-                await until(lambda: len(issuer.audiences) >= TOKENS, 30)
+                await eventually(lambda: len(issuer.audiences) >= TOKENS)
                 held.check()
 
         await face(hold if face.is_blocking else hold_async)
@@ -115,7 +115,7 @@ async def test_wait_continues_while_short_lived_oidc_tokens_are_renewed(kind, mo
         waiting = asyncio.ensure_future(
             face(lambda c: c.acquire("deploy/a", owner="job", timeout=30, wait=20))
         )
-        await until(lambda: len(issuer.audiences) >= 2, 30)
+        await eventually(lambda: len(issuer.audiences) >= 2)
         assert not waiting.done()
         path = f"/api/v1/locks/deploy%2Fa/{taken.json['token']}"
         assert (await api.ask("root", "DELETE", path)).status == 204
@@ -138,7 +138,7 @@ async def test_event_stream_continues_with_a_renewed_token(kind, monkeypatch):
         issuer.lifetime_s = 2.0
         await api.acquire("root", "deploy%2Fa")
         watching = asyncio.ensure_future(face.each(lambda c: c.events(after=0), 2))
-        await until(lambda: len(issuer.audiences) >= 2, 30)
+        await eventually(lambda: len(issuer.audiences) >= 2)
         await api.acquire("root", "deploy%2Fb")
         events = await asyncio.wait_for(watching, 10)
 
@@ -245,9 +245,9 @@ async def test_revoked_token_is_logged_at_once_as_the_reason_that_a_lock_will_ex
         async with AsyncClient(api.api.base_url, token=token) as one:
             held = await one.lock("deploy/a", timeout=3).acquire()
             await api.node.tokens.revoke("ci")
-            await until(lambda: "can't be extended" in caplog.text)
+            await eventually(lambda: "can't be extended" in caplog.text)
             assert held.remaining() > 0
-            await until(lambda: held.lost is not None)
+            await eventually(lambda: held.lost is not None)
 
     assert "'deploy/a' can't be extended, and ends in " in caplog.text
     assert re.search(r"ends in [0-9.]+s: The token is not known", caplog.text)
@@ -261,7 +261,7 @@ async def test_a_run_whose_token_is_revoked_says_why_its_command_was_ended(monke
         monkeypatch.setenv("GORILLA_ENDPOINTS", api.api.base_url)
         monkeypatch.setenv("GORILLA_TOKEN", await api.allow("ci", grant(Right.LOCK)))
         running = asyncio.ensure_future(run("run", "db", "--timeout", "4", "--", "sleep", "30"))
-        await until(lambda: api.node.replica.table.lease("db") is not None)
+        await eventually(lambda: api.node.replica.table.lease("db") is not None)
         await api.node.tokens.revoke("ci")
         code, told = await running
 

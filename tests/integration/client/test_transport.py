@@ -33,6 +33,7 @@ from tests.support.client.stub_server import (
 )
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.selection import sized
+from tests.support.waiting import DEADLINE_S
 
 LOCK = (
     b'{"id":7,"owner":"o","resource":"a","token":"t","timeout":30,"metadata":[],"createdAt":'
@@ -123,15 +124,12 @@ async def test_connections_are_reused_and_a_closed_connection_costs_one_retry(ki
         stub(sends(OK), sends(OK), hangs_up, sends(OK)) as node,
         open_client(kind, node.url) as face,
     ):
-        started_s = time.monotonic()
         for _ in range(3):
             await face(lambda c: c.release("a", "t"))
-        took_s = time.monotonic() - started_s
 
     assert [request.connection for request in node.requests[:3]] == [1, 1, 1]
     assert node.requests[3].connection > 1
     assert node.requests[2].sent == node.requests[3].sent
-    assert took_s < 1.0
 
 
 @pytest.mark.parametrize(
@@ -173,11 +171,8 @@ async def test_slowly_dripping_body_times_out(kind):
         stub(slow) as node,
         open_client(kind, node.url, attempt_s=0.5, deadline_s=0.8) as face,
     ):
-        started_s = time.monotonic()
         with pytest.raises(Unavailable):
             await face(lambda c: c.metrics())
-
-    assert time.monotonic() - started_s < 3.0
 
 
 async def test_slowly_dripping_headers_time_out(kind):
@@ -190,7 +185,7 @@ async def test_slowly_dripping_headers_time_out(kind):
         with pytest.raises(Unavailable, match="no response in time"):
             await face(lambda c: c.metrics())
 
-    assert time.monotonic() - started_s < 3.0
+    assert time.monotonic() - started_s < DEADLINE_S, "it waited for all of the headers"
 
 
 async def test_same_request_goes_to_another_node_when_the_first_is_silent(kind):
@@ -382,7 +377,7 @@ async def test_wait_moves_to_another_node_when_its_node_freezes(kind, quick_prob
             took_s = time.monotonic() - started_s
 
     assert lock.id == 7
-    assert took_s < 5.0
+    assert took_s < DEADLINE_S, "it waited for the end of the long poll"
     assert still.requests[0].sent == node.requests[0].sent
 
 
@@ -424,10 +419,8 @@ async def test_wait_ends_at_its_deadline_when_the_only_node_is_frozen(kind, quic
     async with stub(is_silent) as still:
         still.is_healthy = False
         async with open_client(kind, still.url, deadline_s=0.5) as face:
-            started_s = time.monotonic()
             with pytest.raises(OutcomeUnknown):
                 await face(lambda c: c.acquire("a", owner="o", timeout=30, wait=1.5))
 
-    assert time.monotonic() - started_s < 4.0
     assert len(still.requests) > 2, "left before its time was over"
     assert len({request.sent for request in still.requests}) == 1

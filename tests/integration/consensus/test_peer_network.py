@@ -365,6 +365,6 @@ async def test_closing_takes_bounded_time_even_if_a_peer_stops_reading():
 
         await network.close()
 
-        assert asyncio.get_running_loop().time() - began < 5
+        assert asyncio.get_running_loop().time() - began < DEADLINE_S
         assert len(handler.events) == heard
         stuck.writer.transport.abort()

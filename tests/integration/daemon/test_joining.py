@@ -8,7 +8,7 @@ from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
 from gorilla.values.addresses import Address
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.consensus.disks import MemoryDisk
 from tests.support.consensus.peers import DEADLINE_S, LOOPBACK, Recorder, options
 
@@ -23,7 +23,7 @@ async def wait_for_new_node(network, name):
 
 
 async def test_empty_node_joins_by_invitation_survives_a_restart_and_exits_when_removed(tmp_path):
-    nodes = Nodes(tmp_path, 2)
+    nodes = Nodes(tmp_path, 2, **QUICK_ELECTIONS)
     peers = {name: f"{LOOPBACK}:{port}" for name, port in nodes.peer.items()}
     n1 = Member(id="one", name="n1", peer=peers["n1"], http="")
     secret = Secret(nodes.environment.get("GORILLA_CLUSTER_SECRET", ""))

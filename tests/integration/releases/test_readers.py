@@ -30,13 +30,13 @@ from gorilla.wire.events import STREAM_BODIES
 from gorilla.wire.times import format_timestamp
 from tests.support.api.access import guarded_api
 from tests.support.api.history import build_history
-from tests.support.api.server import until
 from tests.support.api.streams import watching
 from tests.support.releases import released_reader
 from tests.support.releases.builds import RELEASES, released_build
 from tests.support.selection import examples
 from tests.support.service.history import MemoryHistory
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 TOKEN = "gorilla_of_the_test"
 
@@ -221,7 +221,7 @@ async def test_large_session_response_lists_every_lock_but_omits_oversized_metad
             for n in range(count)
         )
         caller.api.node.consensus.write(Batch("another", 0, True, commands))
-        await until(lambda: table.lease_count == count, 60)
+        await eventually(lambda: table.lease_count == count, within_s=60)
         shown = await caller.ask("GET", f"sessions/{session}")
 
     assert len(shown["locks"]) == count

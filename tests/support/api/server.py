@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from typing import Any
 
@@ -51,13 +51,6 @@ async def ask(
     async with session.request(method, url, **options) as answer:
         headers = {name.lower(): value for name, value in answer.headers.items()}
         return ApiResponse(answer.status, headers, await answer.read())
-
-
-async def until(condition: Callable[[], bool], timeout_s: float = 5.0) -> None:
-    """Poll until ``condition`` is true."""
-    async with asyncio.timeout(timeout_s):
-        while not condition():
-            await asyncio.sleep(0.002)
 
 
 class RawResponse(msgspec.Struct):

@@ -17,7 +17,7 @@ from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tests.support.chaos.machine import Machine
 from tests.support.chaos.native import Shim, compiled
 from tests.support.chaos.network import CLIENTS, Network
-from tests.support.cluster.nodes import Balancer, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Balancer, Nodes
 from tests.support.network.balancers import HAPROXY
 from tests.support.storage.postgres import FAST
 from tests.support.tree import ROOT
@@ -45,7 +45,7 @@ class ChaosNodes(Nodes):
     def __init__(self, directory: Path, network: Network) -> None:
         """Prepare the nodes and mount their disks; the caller needs its own mount namespace."""
         *names, self.spare = [name for name in network.places if name != CLIENTS]
-        super().__init__(directory, len(names), **SETTINGS)
+        super().__init__(directory, len(names), **SETTINGS, **QUICK_ELECTIONS)
         self.network = network
         self.program = ["gorilla.daemon"]
         self.file_limits: tuple[int, int] | None = None

@@ -14,7 +14,7 @@ from typing_extensions import override
 
 from tests.support.chaos import crowd
 from tests.support.chaos.environment import HTTP
-from tests.support.chaos.nemesis import Nemesis, until
+from tests.support.chaos.nemesis import Nemesis, comes_true
 from tests.support.chaos.readiness import Expected
 from tests.support.cluster.real_cluster import acquire, call
 from tests.support.tree import ROOT
@@ -77,7 +77,7 @@ class Crowd(Nemesis):
         self.peaks = dict.fromkeys(self.nodes.names, 0)
         self.mark_injected()
         self._counting = asyncio.create_task(self._record_peaks())
-        self.has_arrived = await until(self._has_crowd_arrived, ARRIVED_S_MAX)
+        self.has_arrived = await comes_true(self._has_crowd_arrived, ARRIVED_S_MAX)
         self.arrival_s = time.monotonic() - self.acted_at
 
     async def _record_peaks(self) -> None:
@@ -172,7 +172,7 @@ class CrowdOfClients(Crowd):
         if not effect or not await asyncio.to_thread(self._send_for_gate, name, "DELETE"):
             return effect
         released_at = time.monotonic()
-        await until(lambda: self.process.returncode is not None, SERVED_S_MAX)
+        await comes_true(lambda: self.process.returncode is not None, SERVED_S_MAX)
         served = self.output.read_text().splitlines().count(crowd.SERVED)
         outcome = f"{served} served within {time.monotonic() - released_at:.0f} s of the release"
         if served < self.count:
@@ -225,7 +225,7 @@ class FewFiles(Crowd):
 
     @override
     async def proof(self) -> str | None:
-        has_compacted = await until(self._has_every_node_compacted_or_exited, COMPACTED_S_MAX)
+        has_compacted = await comes_true(self._has_every_node_compacted_or_exited, COMPACTED_S_MAX)
         effect = await super().proof()
         if effect is None:
             return None

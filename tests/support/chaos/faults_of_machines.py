@@ -14,7 +14,7 @@ from tests.support.chaos.nemesis import (
     LEADER_S_MAX,
     RESTART_S_MAX,
     Nemesis,
-    until,
+    comes_true,
 )
 from tests.support.consensus.journals import without_padding
 
@@ -100,7 +100,7 @@ class BadDisk(Nemesis):
     @override
     async def proof(self) -> str | None:
         process = self.nodes.processes[self.victim]
-        await until(lambda: process.poll() is not None, ENDED_S_MAX)
+        await comes_true(lambda: process.poll() is not None, ENDED_S_MAX)
         line = (self.nodes.log(self.victim).splitlines() or [""])[-1]
         acted = process.poll() == FAIL_STOP_CODE and self.error in line
         return f"{self.victim} ended itself: {line[:160]}" if acted else None
@@ -271,7 +271,7 @@ class ForgetfulDisk(Kill):
 
     @override
     async def proof(self) -> str | None:
-        has_noticed = await until(
+        has_noticed = await comes_true(
             lambda: self.nodes.log(self.forgetful).count(self.noticed) > self.before, NOTICED_S_MAX
         )
         told = f"{self.forgetful} lacks {self.whole - self.kept} bytes and says so"
@@ -298,7 +298,7 @@ class FlippedJournal(DamagedJournal):
             return None
         self.nodes.start(self.victim)
         process = self.nodes.processes[self.victim]
-        has_ended = await until(lambda: process.poll() is not None, REFUSAL_S_MAX)
+        has_ended = await comes_true(lambda: process.poll() is not None, REFUSAL_S_MAX)
         line = (self.nodes.log(self.victim).splitlines() or [""])[-1]
         refused = has_ended and process.returncode != 0 and self.path.name in line
         return f"{gone}, then it refused: {line[:160]}" if gone and refused else None

@@ -7,7 +7,7 @@ from typing import Any
 from typing_extensions import override
 
 from tests.support.chaos.environment import HTTP, PEER
-from tests.support.chaos.nemesis import FOLLOWER_GAP_S_MAX, LEADER_S_MAX, Nemesis, until
+from tests.support.chaos.nemesis import FOLLOWER_GAP_S_MAX, LEADER_S_MAX, Nemesis, comes_true
 from tests.support.cluster.real_cluster import Reply, call
 
 MEMBERS = "/api/v1/cluster/members"
@@ -79,7 +79,7 @@ class Change(Nemesis):
         told = await self.ask("DELETE", path, is_done=lambda now: bool(now) and name not in now)
         self.steps += told["steps"]
         process = self.nodes.processes[name]
-        await until(lambda: process.poll() is not None, ENDED_S_MAX)
+        await comes_true(lambda: process.poll() is not None, ENDED_S_MAX)
         self.codes.append(process.poll())
         if self.nodes.is_running(name):
             raise AssertionError(f"{name} was removed and runs on")

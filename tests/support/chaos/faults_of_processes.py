@@ -14,8 +14,8 @@ from tests.support.chaos.nemesis import (
     LEADER_S_MAX,
     RESTART_S_MAX,
     Nemesis,
+    comes_true,
     restart_bound_s,
-    until,
 )
 
 STOPPED_S_MAX = 2.0
@@ -121,7 +121,7 @@ class Pause(Nemesis):
         self.mark_injected()
         for name in self.victims:
             self.nodes.signal(name, signal.SIGSTOP)
-        await until(self._are_stopped, STOPPED_S_MAX)
+        await comes_true(self._are_stopped, STOPPED_S_MAX)
         if 2 * len(self.victims) > len(self.nodes.names):
             self.without_majority = self.nodes.others(*self.victims)
             self.is_cut_off = True

@@ -85,7 +85,7 @@ class Nemesis:
         return self.rng.choice(self.nodes.others(await self.environment.leader()))
 
 
-async def until(condition: Callable[[], bool], within_s: float) -> bool:
+async def comes_true(condition: Callable[[], bool], within_s: float) -> bool:
     """Wait for a condition; False when it did not come true in time."""
     deadline = time.monotonic() + within_s
     while time.monotonic() < deadline:

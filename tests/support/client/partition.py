@@ -21,7 +21,7 @@ from gorilla.client import AsyncClient, Client, LockLost
 from gorilla.client.core.clock import now_s
 from tests.support.chaos.network import CLIENTS, Network
 from tests.support.client.cluster import FACES, extended
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.tree import ROOT
 from tests.support.waiting import eventually
 
@@ -46,7 +46,7 @@ class NamespacedNodes(Nodes):
 
     def __init__(self, directory: Path, network: Network) -> None:
         names = [name for name in network.places if name != CLIENTS]
-        super().__init__(directory, len(names))
+        super().__init__(directory, len(names), **QUICK_ELECTIONS)
         self.network = network
         places = {name: network.address(name) for name in names}
         self.environment |= {

@@ -29,8 +29,12 @@ STEADY_LEADER = {
     "GORILLA_CONSENSUS_ELECTION_TIMEOUT_MS_MAX": "6000",
     "GORILLA_CONSENSUS_LEADER_FALLBACK_MS": "10000",
 }
-"""Settings for a test that needs a cluster without elections: a busy machine can stall a node for
-longer than the default timeout."""
+"""The timing of a test's cluster: a busy machine can stall a node for longer than the product's
+election timeout. A leader that exits is still replaced at once, because its connections break."""
+
+QUICK_ELECTIONS = dict.fromkeys(STEADY_LEADER, "")
+"""Settings that restore the product's timing, since an empty variable counts as not set. They are
+for tests that pause or cut off a leader, take its majority away, or measure a failover."""
 
 
 class Nodes:
@@ -60,6 +64,7 @@ class Nodes:
             **{k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")},
             "GORILLA_MEMBERS": members,
             "GORILLA_NODE_DATA_DIR": str(directory / "data"),
+            **(STEADY_LEADER if count > 1 else {}),  # a sole node has no elections to lose
             **settings,
         }
 

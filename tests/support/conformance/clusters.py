@@ -14,7 +14,7 @@ from typing import Any
 
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cluster import forking
-from tests.support.cluster.nodes import START_S_MAX, Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, START_S_MAX, Nodes
 from tests.support.conformance import proxy
 from tests.support.conformance.clients import find_python
 from tests.support.storage.postgres import FAST
@@ -167,7 +167,9 @@ async def running_cluster(
 @contextlib.asynccontextmanager
 async def stranded_node(directory: Path, tree: Path) -> AsyncIterator[int]:
     """Yield the port of a node that has lost its quorum for good."""
-    nodes = TreeNodes(directory / "stranded", tree, 2, GORILLA_LOCKS_LEADER_GRACE_S="0.1")
+    nodes = TreeNodes(
+        directory / "stranded", tree, 2, GORILLA_LOCKS_LEADER_GRACE_S="0.1", **QUICK_ELECTIONS
+    )
     try:
         await _start(nodes)
         await asyncio.to_thread(nodes.kill, "n2")

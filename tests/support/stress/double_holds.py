@@ -21,6 +21,7 @@ from pathlib import Path
 
 from gorilla.client import FencingGuard, StaleFencingToken
 from tests.support.client.cluster import Place, running_place
+from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.network.lines import Lines, State
 from tests.support.stress.double_holds_program import LEASE_S, LIMIT, LOCKS, SLOTS
 from tests.support.tree import ROOT
@@ -288,7 +289,7 @@ def main() -> int:
     chosen = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="gorilla-hunt-") as name:
         directory = Path(name)
-        with running_place(directory) as place:
+        with running_place(directory, **QUICK_ELECTIONS) as place:
             found = asyncio.run(run_stress_test(place, directory, chosen.seconds, chosen.seed))
     print(f"seed {chosen.seed}: {found.holds} holds; ends {dict(found.ends)}")
     print(f"faults {dict(found.faults)}; {found.refused} old numbers were refused")

@@ -27,7 +27,7 @@ from gorilla.cli.run.processes import list_children
 from gorilla.client import Client, ClosedError, Unavailable
 from gorilla.wire.events import ExpiredEventBody, ReleasedEventBody
 from tests.support.cli.guarded import beating, beats, is_alive
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import QUICK_ELECTIONS, Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.machine.slewing import Slewing, unslewed
 from tests.support.network.lines import Lines, State
@@ -340,7 +340,7 @@ def running_safety(
 ) -> Iterator[SafetyRounds]:
     """Start a cluster for the rounds, and always stop it afterwards."""
     clocks = Clocks(directory)
-    with running_nodes(directory, **clocks.nodes.environment) as nodes:
+    with running_nodes(directory, **clocks.nodes.environment, **QUICK_ELECTIONS) as nodes:
         rounds = SafetyRounds(directory, nodes, clocks, rng, lease_s, program)
         try:
             yield rounds

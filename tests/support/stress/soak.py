@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from gorilla.client import AsyncClient, Client, WaitTimeout
+from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.cluster.real_cluster import running_nodes
 
 ACTORS = 4
@@ -196,7 +197,7 @@ def main() -> int:
     grown = []
     with (
         tempfile.TemporaryDirectory(prefix="gorilla-soak-") as directory,
-        running_nodes(Path(directory)) as nodes,
+        running_nodes(Path(directory), **QUICK_ELECTIONS) as nodes,
     ):
         urls = [nodes.url(name) for name in nodes.names]
         for face, soak in FACES.items():

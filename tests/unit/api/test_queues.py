@@ -15,10 +15,10 @@ from gorilla.wire.outer_holds import (
 )
 from tests.support.api.access import GuardedApi, grant, guarded_api
 from tests.support.api.history import build_history
-from tests.support.api.server import until
 from tests.support.domain.builders import Caller, acquire, raised
 from tests.support.service.history import MemoryHistory
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 
 async def acquire_any(api: GuardedApi, who: str, *locks: str, owner="w", headers=(), **fields):
@@ -40,7 +40,7 @@ async def test_a_wait_for_any_of_several_locks_gets_the_first_freed_and_records_
         held = [(await acquire_any(api, "root", "a", "b", owner=owner)).json for owner in "xy"]
         refused = (await acquire_any(api, "root", "a", "b")).json
         waiting = asyncio.ensure_future(acquire_any(api, "root", "a", "b", wait=30))
-        await until(lambda: len(node.replica.table.waiters) == 1)
+        await eventually(lambda: len(node.replica.table.waiters) == 1)
         [waiter] = (await api.ask("root", "GET", "/api/v1/locks/a")).json["waiters"]
         path = f"/api/v1/locks/b/{held[1]['token']}/checkpoint"
         await api.ask("root", "PUT", path, json={"checkpoint": 7, "release": True})

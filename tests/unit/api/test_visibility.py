@@ -9,10 +9,10 @@ from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessRuleKind, ConfiguredAccessRule
 from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.history import build_history
-from tests.support.api.server import until
 from tests.support.api.streams import watching
 from tests.support.service.history import MemoryHistory
 from tests.support.service.node import Node
+from tests.support.waiting import eventually
 
 MACHINE = {"Gorilla-Machine": "web-1"}
 HIDDEN = "zebra"
@@ -47,7 +47,7 @@ async def api_with_hidden_locks():
 
         async def wait(owner, *locks):
             waits.append(asyncio.ensure_future(take(owner, *locks, wait=90)))
-            await until(lambda: len(node.replica.table.waiters) == len(waits))
+            await eventually(lambda: len(node.replica.table.waiters) == len(waits))
 
         await api.ask("root", "PUT", f"/api/v1/policies?prefix={HIDDEN}/", json={"maxWait": 99})
         begun = await api.ask("root", "POST", "/api/v1/sessions", json={"owner": "s", "ttl": 600})

@@ -21,7 +21,7 @@ from gorilla.client.settings import ClientSettings
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
 from gorilla.wire.problems import ProblemCode as Code
-from tests.support.client.memory import MemoryClient, holders
+from tests.support.client.memory import Fate, MemoryClient, holders
 from tests.support.client.scripted import ScriptedIo, Step, lost, ok, problem, refused
 from tests.support.service.acquiring import request_lock
 from tests.support.service.node import Node, on_virtual_time, turns
@@ -418,6 +418,27 @@ async def test_unsuccessful_wait_times_out_on_time_and_leaves_the_queue():
     assert node.loop.time() - started_s == pytest.approx(100, abs=0.1)
     assert caught.value.waited_s == pytest.approx(100, abs=0.1)
     assert caught.value.place.position == 1
+    assert len(node.replica.table.waiters) == 0
+
+
+@pytest.mark.parametrize(
+    ("first_fate", "expected_s"),
+    [(Fate.UNANSWERED, 2), (Fate.SILENT, 2 + 3 + 2)],
+    ids=["a lost timeout is replayed at once", "a wait that reached no node is repeated once"],
+)
+@on_virtual_time
+async def test_retried_wait_times_out_on_time(first_fate: Fate, expected_s: float):
+    node = Node()
+    await request_lock(node.locks, lock="db", holder="ann", ttl_ms=1_000_000)
+    client = MemoryClient(node, attempt_s=3)
+    fates = iter([first_fate])
+    client.io.fate = lambda _call: next(fates, Fate.SERVED)
+    started_s = node.loop.time()
+
+    with pytest.raises(errors.WaitTimeout):
+        await client.lock("db", timeout=30, wait=2).acquire()
+
+    assert node.loop.time() - started_s == pytest.approx(expected_s, abs=0.2)
     assert len(node.replica.table.waiters) == 0
 
 

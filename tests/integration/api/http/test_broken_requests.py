@@ -14,9 +14,9 @@ from tests.support.api.server import (
     read_raw,
     running_api,
     send_raw,
-    until,
 )
 from tests.support.service.node import Fate
+from tests.support.waiting import eventually
 
 HOST = b"Host: gorilla\r\n"
 LONG = b"x" * 9_000
@@ -102,7 +102,7 @@ async def test_large_cookies_from_a_login_proxy_are_accepted(path: str) -> None:
 
 async def test_data_delivered_after_the_connection_is_closed_is_not_served() -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
-        await until(lambda: api.connections.open)
+        await eventually(lambda: api.connections.open)
         (connection,) = api.connections.open
         writer.write(b"GET /_health HTTP/1.0\r\n\r\n")
         assert (await read_raw(reader)).closed
@@ -145,7 +145,7 @@ async def test_a_malformed_chunk_in_the_middle_of_a_body_is_rejected_at_once(
 ) -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         writer.write(_acquire(b'6\r\n{"owne\r\n', b"Transfer-Encoding: chunked"))
-        await until(lambda: api.server.request_count == 1)
+        await eventually(lambda: api.server.request_count == 1)
         writer.write(b"zz\r\n\r\n")
         _expect_refusal(await read_raw(reader))
 
@@ -164,8 +164,8 @@ async def test_client_disconnect_during_the_request_body_is_not_a_server_error(
     async with running_api(registry=registry) as api:
         async with raw_connection(api.port) as (_, writer):
             writer.write(_acquire(b"{", LENGTH))
-            await until(lambda: api.server.request_count == 1)
-        await until(answered)
+            await eventually(lambda: api.server.request_count == 1)
+        await eventually(answered)
 
     assert not caplog.records
 
@@ -295,7 +295,7 @@ async def test_a_proposed_acquire_completes_after_its_client_disconnects() -> No
         consensus.fate = Fate.DELAY
         async with raw_connection(api.port) as (_, writer):
             writer.write(_acquire(BODY, LENGTH, path=b"/api/v1/locks/left"))
-            await until(lambda: bool(consensus.offered))
+            await eventually(lambda: bool(consensus.offered))
         consensus.fate = Fate.DELIVER
         consensus.deliver_delayed()
         async with asyncio.timeout(5):

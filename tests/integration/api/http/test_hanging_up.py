@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from gorilla.api.http.channel import BUFFER_BYTES_MAX
 from gorilla.api.routes.locks import LockRoutes
 from gorilla.domain.commands import Acquire, Release
-from tests.support.api.server import raw_connection, read_raw, running_api, until
+from tests.support.api.server import raw_connection, read_raw, running_api
 from tests.support.service.node import acquired
+from tests.support.waiting import eventually
 
 REQUEST = b"GET /_health HTTP/1.1\r\nHost: x\r\n\r\n"
 TIME_S_MAX = 5.0
@@ -82,12 +83,12 @@ def test_a_handler_notices_that_its_client_disconnected(on_loop, leave, version)
     async def test():
         async with waiting_api() as (waiting, api), raw_connection(api.port) as (_, writer):
             writer.write(REQUEST.replace(b"1.1", version))
-            await until(lambda: waiting.started == 1)
+            await eventually(lambda: waiting.started == 1)
             assert waiting.gone == 0
 
             leave(writer)
 
-            await until(lambda: waiting.gone == 1, TIME_S_MAX)
+            await eventually(lambda: waiting.gone == 1, within_s=TIME_S_MAX)
 
     on_loop(test)
 
@@ -115,13 +116,13 @@ def test_a_disconnected_waiter_leaves_the_queue_even_if_its_body_filled_the_buff
             queue = api.node.replica.table.waiters.queue
             await api.ask("POST", "/api/v1/locks/a", json={"owner": "anna", "timeout": 60})
             writer.write(head)
-            await until(lambda: api.server.request_count == 2)
+            await eventually(lambda: api.server.request_count == 2)
             writer.write(b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body))
-            await until(lambda: queue("a"))
+            await eventually(lambda: queue("a"))
 
             writer.close()
 
-            await until(lambda: not queue("a"), TIME_S_MAX)
+            await eventually(lambda: not queue("a"), within_s=TIME_S_MAX)
 
     on_loop(test)
 
@@ -130,11 +131,11 @@ def test_a_disconnect_is_noticed_behind_pipelined_requests_which_are_then_droppe
     async def test():
         async with waiting_api() as (waiting, api), raw_connection(api.port) as (_, writer):
             writer.write(REQUEST * 3)
-            await until(lambda: waiting.started == 1)
+            await eventually(lambda: waiting.started == 1)
 
             writer.close()
 
-            await until(lambda: waiting.gone == 1, TIME_S_MAX)
+            await eventually(lambda: waiting.gone == 1, within_s=TIME_S_MAX)
         assert waiting.started == 1
 
     on_loop(test)
@@ -149,12 +150,12 @@ def test_each_request_of_a_connection_has_its_own_disconnect_future(on_loop):
                 assert (await read_raw(reader)).status == 204
             waiting.may_end.clear()
             writer.write(REQUEST)
-            await until(lambda: waiting.started == 3)
+            await eventually(lambda: waiting.started == 3)
             assert (waiting.served, waiting.gone) == (2, 0)
 
             writer.close()
 
-            await until(lambda: waiting.gone == 1, TIME_S_MAX)
+            await eventually(lambda: waiting.gone == 1, within_s=TIME_S_MAX)
 
     on_loop(test)
 
@@ -191,8 +192,10 @@ async def test_no_conflict_explanation_is_computed_for_waiters_that_disconnected
                 _, writer = await stack.enter_async_context(raw_connection(api.port))
                 writer.write(head + body % number)
             waiters = api.node.replica.table.waiters
-            await until(lambda: len(waiters) == CLIENT_COUNT, TIME_S_MAX)
-        await until(lambda: not waiters and not api.server.connection_count, TIME_S_MAX)
+            await eventually(lambda: len(waiters) == CLIENT_COUNT, within_s=TIME_S_MAX)
+        await eventually(
+            lambda: not waiters and not api.server.connection_count, within_s=TIME_S_MAX
+        )
     assert not explained
 
 
@@ -208,9 +211,9 @@ async def disconnect_before_election(api, request):
     api.node.consensus.lose_leader()
     async with raw_connection(api.port) as (_, writer):
         writer.write(request)
-        await until(lambda: commands.submitted > before)
+        await eventually(lambda: commands.submitted > before)
     # Connections whose handlers are still running stay in the set.
-    await until(lambda: all(one.transport is None for one in api.connections.open))
+    await eventually(lambda: all(one.transport is None for one in api.connections.open))
     api.node.consensus.elect()
     await acquired(api.node, "later", "later")
     batches = api.node.consensus.offered[offered:]

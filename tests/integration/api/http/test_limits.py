@@ -19,10 +19,10 @@ from tests.support.api.server import (
     raw_connection,
     read_raw,
     running_api,
-    until,
 )
 from tests.support.service.node import Fate, Node
 from tests.support.service.stalls import ignore_stalls
+from tests.support.waiting import eventually
 
 HEALTH = b"GET /_health HTTP/1.1\r\nHost: gorilla\r\n\r\n"
 READY = b"GET /_ready HTTP/1.1\r\nHost: gorilla\r\n\r\n"
@@ -131,7 +131,7 @@ async def test_a_client_that_never_reads_is_disconnected() -> None:
                 writer.write(b"GET /openapi.json HTTP/1.1\r\nHost: gorilla\r\n\r\n")
                 await writer.drain()
                 await asyncio.sleep(0)
-        await until(lambda: api.server.connection_count == 0)
+        await eventually(lambda: api.server.connection_count == 0)
 
 
 async def test_connections_beyond_the_limit_get_503_until_others_close() -> None:
@@ -153,7 +153,7 @@ async def test_connections_beyond_the_limit_get_503_until_others_close() -> None
                 alive = await read_raw(probe)
             async with raw_connection(api.port) as (silent, _), asyncio.timeout(5):
                 assert await silent.read() == b""
-        await until(lambda: api.server.connection_count == 0)
+        await eventually(lambda: api.server.connection_count == 0)
         after = await api.ask("GET", "/_health")
 
     assert (refused.status, refused.json["code"], refused.closed) == (503, "overloaded", True)
@@ -180,7 +180,7 @@ def test_a_burst_beyond_the_connection_limit_gets_503s_and_logs_no_error(new_loo
             for _ in range(10):
                 _, writer = await stack.enter_async_context(raw_connection(api.port))
                 writer.write(b"GET")
-            await until(lambda: api.server.connection_count == 10)
+            await eventually(lambda: api.server.connection_count == 10)
             return await asyncio.gather(*(ask(api.port) for _ in range(400)))
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
@@ -199,7 +199,7 @@ async def test_closing_lets_a_request_in_flight_finish() -> None:
     async with running_api(node) as api, raw_connection(api.port) as (reader, writer):
         body = b'{"owner":"anna","timeout":30}'
         writer.write(ACQUIRE + b"Content-Length: %d\r\n\r\n" % len(body) + body)
-        await until(lambda: bool(node.consensus.offered))
+        await eventually(lambda: bool(node.consensus.offered))
         closing = asyncio.create_task(api.server.close(10.0))
         await asyncio.sleep(0)
         node.consensus.deliver_delayed()
@@ -225,7 +225,7 @@ async def test_closing_cancels_requests_that_exceed_the_grace_period() -> None:
     node.consensus.fate = Fate.DELAY
     async with running_api(node) as api, raw_connection(api.port) as (reader, writer):
         writer.write(ACQUIRE + b'Content-Length: 29\r\n\r\n{"owner":"anna","timeout":30}')
-        await until(lambda: bool(node.consensus.offered))
+        await eventually(lambda: bool(node.consensus.offered))
         async with asyncio.timeout(5):
             await api.server.close(0.1)
             assert await reader.read() == b""
@@ -267,14 +267,14 @@ async def test_a_large_response_is_sent_with_flow_control(tmp_path, has_tls):
         whole = await api.ask("GET", "/openapi.json")
         assert len(whole.content) > 2 * BUFFERED_BYTES_MAX
         await api.session.close()
-        await until(lambda: not api.connections.open)
+        await eventually(lambda: not api.connections.open)
 
         options = {"ssl": secured.client(), "server_hostname": "localhost"} if has_tls else {}
         reader, writer = await asyncio.open_connection(
             sock=connect_with_tiny_buffer(api.port), limit=4_096, **options
         )
         writer.write(DOCUMENT_REQUEST)
-        await until(lambda: any(one.is_full for one in api.connections.open))
+        await eventually(lambda: any(one.is_full for one in api.connections.open))
         [connection] = api.connections.open
         assert connection.transport.get_write_buffer_size() <= BUFFERED_BYTES_MAX
 
@@ -299,7 +299,7 @@ async def test_a_client_that_leaves_its_last_response_unread_is_disconnected():
         server._listener._sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2_048)
         with connect_with_tiny_buffer(server.port) as connected:
             connected.send(b"GET / HTTP/1.0\r\n\r\n")
-            await until(lambda: server.request_count == 1)
-            await until(lambda: server.connection_count == 0)
+            await eventually(lambda: server.request_count == 1)
+            await eventually(lambda: server.connection_count == 0)
     finally:
         await server.close(1.0)

@@ -17,9 +17,9 @@ from tests.support.api.server import (
     raw_connection,
     read_raw,
     running_api,
-    until,
 )
 from tests.support.service.node import Fate, Node, acquired
+from tests.support.waiting import eventually
 
 BODY = b'{"owner":"anna","timeout":30}'
 HEALTH = b"GET /_health HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -76,7 +76,7 @@ def test_all_pending_connections_are_opened_within_a_few_loop_iterations(new_loo
                 await asyncio.sleep(0)
             for caller in callers:
                 caller.close()
-            await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: api.server.connection_count == 0)
             return turns
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
@@ -125,7 +125,7 @@ def test_connection_stays_open_after_an_overload_refusal_and_is_served_later(on_
                 writer.write(acquire("a"))
                 assert (await read_raw(reader)).status == 200
                 assert api.node.proposals.admission.reserved == 0
-            await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -181,10 +181,10 @@ def test_the_newest_pending_connections_are_served_first(on_loop) -> None:
         async with running_api() as api:
             callers = [connect_and_acquire(api, f"{n:02}") for n in range(CLIENT_COUNT)]
             proposals = api.node.proposals.counts
-            await until(lambda: proposals.resolved == CLIENT_COUNT)
+            await eventually(lambda: proposals.resolved == CLIENT_COUNT)
             for caller in callers:
                 caller.close()
-            await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: api.server.connection_count == 0)
             locks = [c.lock for b in api.node.consensus.offered for _, c in b.commands]
             assert locks.index(f"{CLIENT_COUNT - 1:02}") < locks.index("01")
 
@@ -205,7 +205,7 @@ def test_disconnected_clients_in_a_burst_are_dropped_and_the_rest_get_responses(
             answers = [await read_raw(reader) for reader, _ in streams]
             for _, writer in streams:
                 writer.close()
-            await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: api.server.connection_count == 0)
 
             statuses = Counter(answer.status for answer in answers)
             assert statuses.keys() == {200, 503}

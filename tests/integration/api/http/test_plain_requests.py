@@ -19,10 +19,10 @@ from tests.support.api.server import (
     read_raw,
     running_api,
     send_raw,
-    until,
 )
 from tests.support.service.node import Fate
 from tests.support.service.stalls import ignore_stalls
+from tests.support.waiting import eventually
 
 BODY = b'{"owner":"anna","timeout":30}'
 
@@ -150,10 +150,10 @@ async def test_a_request_that_arrives_while_another_is_in_flight_is_served_next(
         consensus = api.node.consensus
         usual, consensus.fate = consensus.fate, Fate.DELAY
         writer.write(acquire("first"))
-        await until(lambda: consensus.offered)
+        await eventually(lambda: consensus.offered)
         writer.write(acquire("second"))
         (served,) = api.connections.open
-        await until(lambda: served.buffer)
+        await eventually(lambda: served.buffer)
         assert served.transport.is_reading() == (bytes_max > 10)
 
         consensus.fate = usual
@@ -224,7 +224,7 @@ async def test_a_stopping_node_finishes_a_request_in_flight_and_closes_the_conne
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         api.node.consensus.fate = Fate.DELAY
         writer.write(acquire("a"))
-        await until(lambda: api.node.consensus.offered)
+        await eventually(lambda: api.node.consensus.offered)
         closing = asyncio.ensure_future(api.server.close(5.0))
         await asyncio.sleep(0)
         api.node.consensus.deliver_delayed()
@@ -237,7 +237,7 @@ async def test_a_stopping_node_cancels_a_request_that_exceeds_the_grace_period()
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         api.node.consensus.fate = Fate.DELAY
         writer.write(acquire("a"))
-        await until(lambda: api.node.consensus.offered)
+        await eventually(lambda: api.node.consensus.offered)
         async with asyncio.timeout(5.0):
             await api.server.close(0.1)
             assert await reader.read() == b""
@@ -251,9 +251,9 @@ async def test_a_client_that_disconnects_while_waiting_leaves_the_queue() -> Non
             assert (await read_raw(reader)).status == 200
         async with raw_connection(api.port) as (_, writer):
             writer.write(acquire("a", body=b'{"owner":"bert","timeout":9,"wait":60}'))
-            await until(lambda: len(queue("a")) == 1)
-        await until(lambda: not queue("a"))
-        await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: len(queue("a")) == 1)
+        await eventually(lambda: not queue("a"))
+        await eventually(lambda: api.server.connection_count == 0)
 
 
 async def test_the_idle_timeout_does_not_close_a_connection_that_waits_for_a_lock() -> None:
@@ -346,17 +346,17 @@ async def test_a_disconnect_during_a_response_with_a_pipelined_request_logs_no_e
         async with running_api() as api, raw_connection(api.port) as (_, writer):
             api.node.consensus.fate = Fate.DELAY
             writer.write(acquire("a", line))
-            await until(lambda api=api: api.node.consensus.offered)
+            await eventually(lambda api=api: api.node.consensus.offered)
             (served,) = api.connections.open
             writer.write(next_request)
-            await until(lambda one=served: one.buffer)
+            await eventually(lambda one=served: one.buffer)
             api.node.consensus.fate = Fate.DELIVER
             api.node.consensus.deliver_delayed()
             for _ in range(turns):
                 await asyncio.sleep(0)
             if served.transport is not None:
                 served.transport.abort()
-            await until(lambda api=api: api.server.connection_count == 0)
+            await eventually(lambda api=api: api.server.connection_count == 0)
     gc.collect()
     assert not caplog.records
 
@@ -367,7 +367,7 @@ async def test_fast_path_and_aiohttp_requests_get_the_same_grace_period() -> Non
         async with running_api() as api, raw_connection(api.port) as (reader, writer):
             api.node.consensus.fate = Fate.DELAY
             writer.write(acquire("a", line))
-            await until(lambda api=api: api.node.consensus.offered)
+            await eventually(lambda api=api: api.node.consensus.offered)
             closing = asyncio.ensure_future(api.server.close(1.0))
             await asyncio.sleep(0.7)
             api.node.consensus.deliver_delayed()

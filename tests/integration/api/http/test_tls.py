@@ -13,7 +13,8 @@ import uvloop
 from gorilla.api.http import tls
 from gorilla.api.http.limits import HttpLimits
 from tests.support.api.secured import TlsFixture
-from tests.support.api.server import raw_connection, read_raw, running_api, send_raw, until
+from tests.support.api.server import raw_connection, read_raw, running_api, send_raw
+from tests.support.waiting import DEADLINE_S, eventually
 
 BODY = b'{"owner":"anna","timeout":30}'
 HEALTH = b"GET /_health HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -49,7 +50,7 @@ def test_one_port_serves_http_and_https(secured, on_loop):
                     writer.write(acquire(f"secured-{number}"))
                     assert (await read_raw(reader)).status == 200
             assert api.node.replica.table.lease_count == 6
-            await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -88,7 +89,7 @@ def test_event_stream_works_over_tls_and_closes_when_the_client_disconnects(secu
                     await reader.readuntil(b"event: acquired")
                     assert b'"resource":"db"' in await reader.readuntil(b"\n\n")
                 assert feed.watcher_count == 1
-            await until(lambda: feed.watcher_count == 0)
+            await eventually(lambda: feed.watcher_count == 0)
 
     on_loop(test)
 
@@ -153,11 +154,13 @@ def test_stalled_handshakes_time_out_and_do_not_block_other_clients(secured, on_
             half = [socket.create_connection(("127.0.0.1", api.port)) for _ in range(100)]
             for one in half:
                 one.sendall(b"\x16\x03\x01\x02\x00")  # the first bytes of a handshake
-            await until(lambda: api.server.connection_count == 200)
+            await eventually(lambda: api.server.connection_count == 200)
             async with secured.connection(api.port) as (reader, writer):
                 writer.write(HEALTH)
                 assert (await read_raw(reader)).status == 200
-            await until(lambda: api.server.connection_count == 0, 9.0)  # the defaults are 10 s
+            await eventually(
+                lambda: api.server.connection_count == 0, within_s=9.0
+            )  # the defaults are 10 s
             for one in (*silent, *half):
                 one.close()
 
@@ -165,16 +168,18 @@ def test_stalled_handshakes_time_out_and_do_not_block_other_clients(secured, on_
     on_loop(test)
 
 
-def test_a_stopping_node_closes_silent_sockets_and_unfinished_handshakes(secured, on_loop):
+def test_a_stopping_node_closes_silent_sockets_and_unfinished_handshakes(
+    secured, on_loop, monkeypatch
+):
+    monkeypatch.setattr(tls, "HANDSHAKE_S_MAX", 600.0)  # so that only the stop closes them
+
     async def test() -> None:
-        loop = asyncio.get_running_loop()
-        async with running_api(tls=secured.tls) as api:
+        limits = HttpLimits(head_s_max=600.0)
+        async with asyncio.timeout(DEADLINE_S), running_api(tls=secured.tls, limits=limits) as api:
             silent = socket.create_connection(("127.0.0.1", api.port))
             half = socket.create_connection(("127.0.0.1", api.port))
             half.sendall(b"\x16\x03\x01\x02\x00")
-            await until(lambda: api.server.connection_count == 2)
-            stopped_s = loop.time()
-        assert loop.time() - stopped_s < 3
+            await eventually(lambda: api.server.connection_count == 2)
         for one in (silent, half):
             one.settimeout(5)
             # If the node had not read everything yet, the kernel sends a reset.
@@ -196,7 +201,7 @@ def test_a_burst_of_tls_connections_is_served(secured, on_loop):
 
             assert await asyncio.gather(*(one() for _ in range(100))) == [200] * 100
             assert secured.tls.counts.failed == 0
-            await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -213,7 +218,7 @@ def test_invalid_bytes_close_only_the_connection_that_sent_them(secured, on_loop
                 async with asyncio.timeout(5):
                     await reader.read()
             assert (await send_raw(api.port, HEALTH)).status == 200
-            await until(lambda: api.server.connection_count == 0)
+            await eventually(lambda: api.server.connection_count == 0)
 
     on_loop(test)
 
@@ -246,7 +251,7 @@ def test_the_connection_limit_also_applies_with_tls(secured, on_loop):
             secured.connection(api.port),
         ):
             # A client is done with a handshake before the node is.
-            await until(lambda: len(api.connections.open) == 2)
+            await eventually(lambda: len(api.connections.open) == 2)
             async with secured.connection(api.port) as (reader, writer):
                 writer.write(acquire("db"))
                 answer = await read_raw(reader)

@@ -17,9 +17,10 @@ from gorilla.service.access import authentication
 from gorilla.service.access.authentication import AccessMode, hash_token
 from gorilla.service.settings import LockSettings
 from tests.support.api.access import ALL, GuardedApi, grant, guarded_api
-from tests.support.api.server import RawResponse, raw_connection, read_raw, until
+from tests.support.api.server import RawResponse, raw_connection, read_raw
 from tests.support.domain.builders import batch, raised
 from tests.support.service.node import Fate, Node
+from tests.support.waiting import eventually
 
 HOUR_MS = 3_600_000
 TOKENS = "/api/v1/access/tokens"
@@ -117,8 +118,8 @@ async def test_no_route_acts_for_a_token_that_ends_while_the_request_waits_for_a
             )
             for route in routes
         }
-        await until(lambda: connections.requests == served + len(routes))
-        await until(lambda: count_unfinished(requests) == count_serving(api))
+        await eventually(lambda: connections.requests == served + len(routes))
+        await eventually(lambda: count_unfinished(requests) == count_serving(api))
         waiting = {name: request for name, request in requests.items() if not request.done()}
         offered = len(consensus.offered)
 
@@ -202,7 +203,7 @@ async def test_a_command_of_a_revoked_token_is_not_resent_to_a_new_leader():
         await api.allow("ci", grant(ALL))
         consensus.fates.append(Fate.DROP)
         request = asyncio.ensure_future(api.ask("ci", *POLICY, json={"maxTimeout": 1}))
-        await until(lambda: not consensus.fates)
+        await eventually(lambda: not consensus.fates)
         consensus.elect()
         revoke_at_another_node(api, "ci")
 
@@ -215,7 +216,7 @@ async def overtaken_by_revocation(api: GuardedApi, path: str, body: object) -> a
     await api.allow("leaked", grant(ALL))
     api.node.consensus.fates.append(Fate.DELAY)
     request = asyncio.ensure_future(api.ask("leaked", "POST", path, json=body))
-    await until(lambda: not api.node.consensus.fates)
+    await eventually(lambda: not api.node.consensus.fates)
     revoke_at_another_node(api, "leaked")
     return request
 
@@ -238,7 +239,7 @@ async def test_a_chosen_secret_never_works_if_the_node_can_not_remove_the_late_t
         request = await overtaken_by_revocation(api, TOKENS, CHILD | DIGEST)
         api.node.proposals.close()
         api.node.consensus.deliver_delayed()
-        await until(lambda: api.node.replica.table.access.get("child") is not None)
+        await eventually(lambda: api.node.replica.table.access.get("child") is not None)
 
         assert (await request).status == 504
         assert (await api.ask(CHOSEN, "GET", "/api/v1/access")).status == 401
@@ -331,13 +332,13 @@ async def start_chosen_secret(api: GuardedApi, is_new: bool, fate: Fate) -> asyn
         if is_new
         else api.node.tokens.rotate("child", overlap_ms=0, **chosen)
     )
-    await until(lambda: not api.node.consensus.fates)
+    await eventually(lambda: not api.node.consensus.fates)
     return request
 
 
 async def finish_cleanup(api: GuardedApi, request: asyncio.Future) -> None:
     await asyncio.gather(request, return_exceptions=True)
-    await until(lambda: not api.node.tokens._cleanups)
+    await eventually(lambda: not api.node.tokens._cleanups)
 
 
 @pytest.mark.parametrize("is_new", [False, True], ids=["rotation", "creation"])
@@ -419,7 +420,7 @@ async def test_a_rotation_to_a_chosen_secret_is_undone_although_its_outcome_was_
 
         assert (await request).status == 504
         api.node.is_deaf = False
-        await until(lambda: api.node.replica.table.access.get("job") is None)
+        await eventually(lambda: api.node.replica.table.access.get("job") is None)
 
 
 async def test_a_token_rotates_itself_at_a_cluster_version_that_forgets_the_old_secret():
