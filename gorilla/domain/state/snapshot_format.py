@@ -60,8 +60,7 @@ SNAPSHOT_VERSION: Final = 7
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _FORMAT_V3_FEATURE_LEVEL: Final = 3
-_FIRST_FORMAT_WITH_ALL_FIELDS: Final = 6
-_OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int, int, int, int]]] = {
+_OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, ...]]] = {
     Waiter: (17, 17, 20, 22, 25),
     Checkpoint: (5, 5, 5, 6, 6),
     RunHistory: (4, 4, 4, 7, 9),
@@ -70,7 +69,8 @@ _OLDER_FIELD_COUNTS: Final[dict[type, tuple[int, int, int, int, int]]] = {
     Starter: (0, 0, 0, 0, 6),
     RunInProgress: (3, 3, 3, 5, 5),
 }
-"""Number of fields of each struct in format versions 1 to 5."""
+"""Number of fields of each struct in format versions 1, 2, …; later formats have all its fields."""
+_FIRST_FORMAT_WITH_ALL_FIELDS: Final = 1 + max(map(len, _OLDER_FIELD_COUNTS.values()))
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
 _ITEMS_BETWEEN_PAUSES: Final = 1_000
@@ -290,8 +290,10 @@ def _fields_for_older_format(item: ReplicatedStruct, version: int) -> tuple[obje
         last = item.last and _fields_for_older_format(item.last, version)
         fields = (*fields[:2], done, last, undone, schedules, *fields[6:])
     elif isinstance(item, Schedule):
-        fields = (*fields[:11], [_fields_for_older_format(one, version) for one in item.starters])
-    return fields[: _OLDER_FIELD_COUNTS[type(item)][version - 1]]
+        starters = [_fields_for_older_format(starter, version) for starter in item.starters]
+        fields = (*fields[:11], starters, *fields[12:])
+    counts = _OLDER_FIELD_COUNTS[type(item)]
+    return fields if version > len(counts) else fields[: counts[version - 1]]
 
 
 def decode_snapshot(chunks: Iterable[bytes]) -> FrozenTable:
