@@ -17,6 +17,9 @@ replicated state with all locks, waiters and sessions.
 
 Each operation of a [batch](../guides/http.md#batches) is counted as one request, under the route
 that it would have used on its own. The batch itself is counted under the route `/api/v1/batch`.
+
+The [reference for jobs](jobs.md#problems) has the exact rules of the problems that the metrics
+about jobs count.
 """
 
 OF_REQUESTS: Final = (
