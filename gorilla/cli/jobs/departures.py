@@ -127,7 +127,7 @@ def dismiss(
 
 def _fetch_jobs_of_machine(cli: CliState, machine: str, scope: Sequence[str]) -> list[str]:
     """Return the names of the jobs that ``machine`` starts; fail if there is none."""
-    found = (body for one in scope for body in cli.client().jobs.list(one, page=_PAGE_SIZE))
+    found = (body for prefix in scope for body in cli.client().jobs.list(prefix, page=_PAGE_SIZE))
     names = sorted({body.resource for body in found if _may_start(machine, body)})
     if not names:
         raise CommandError(
@@ -139,11 +139,13 @@ def _fetch_jobs_of_machine(cli: CliState, machine: str, scope: Sequence[str]) ->
 
 
 def _may_start(machine: str, job: JobBody) -> bool:
-    # A node of 0.5.0 lists no machines. Its refusal of the dismissal then asks for the upgrade.
-    return any(
-        schedule.machines is UNSET or machine in {one.name for one in schedule.machines}
-        for schedule in job.schedules
-    )
+    for schedule in job.schedules:
+        # A node of 0.5.0 lists no machines. Its refusal of the dismissal then asks for the upgrade.
+        if schedule.machines is UNSET:
+            return True
+        if machine in {starter.name for starter in schedule.machines}:
+            return True
+    return False
 
 
 def _build_unchanged_error(claim: str, resource: str) -> CommandError:

@@ -144,7 +144,7 @@ def notify(
     """
     from gorilla.cli.jobs.notifier.checks import Notifier, name_lock
     from gorilla.cli.jobs.notifier.outages import OutageReporter
-    from gorilla.cli.jobs.notifier.plans import UnsavedProgress
+    from gorilla.cli.jobs.notifier.progress import UnsavedProgress
     from gorilla.cli.jobs.notifier.rounds import HeartbeatFailure, Round
     from gorilla.cli.jobs.notifier.scope import Scope
     from gorilla.cli.jobs.notifier.state_files import StateFile
@@ -153,7 +153,7 @@ def notify(
     check_arguments(click.get_current_context().args, page_url)
     try:
         out = cli.out
-    except CommandError:  # a look reports what is wrong with the settings
+    except CommandError:  # a check reports what is wrong with the settings
         out = Output()
     destination, prefix = choose_destination(cli, out, webhook_file, webhook, line), prefix or ""
     lock = name_lock(prefix, destination)
@@ -181,10 +181,10 @@ def notify(
     outages = OutageReporter(destination, prefix, key, outage_after)
     choose = functools.partial(choose_heartbeat, heartbeat_file, heartbeat)
     if test:
-        outages.check_file()
+        outages.verify_file()
         _send_samples(cli, connect(), choose())
         return ExitCode.OK
-    one_round = Round(
+    notifier_round = Round(
         connect=connect,
         outages=outages,
         choose_heartbeat=choose,
@@ -193,9 +193,9 @@ def notify(
         has_log=every is not None,
     )
     if every is None:
-        return one_round.run()
+        return notifier_round.run()
     try:
-        _repeat(out, one_round.run, every)
+        _repeat(out, notifier_round.run, every)
     except SystemExit as ended:
         if ended.code != 128 + signal.SIGTERM:
             raise
@@ -247,10 +247,10 @@ def _read_url(file: str, url_option: str) -> str:
         raise CommandError(f"{error}.") from None
 
 
-def _repeat(out: Output, look: Callable[[], object], interval_s: float) -> NoReturn:
+def _repeat(out: Output, run_round: Callable[[], object], interval_s: float) -> NoReturn:
     while True:
         try:
-            look()
+            run_round()
         except CommandError as error:  # a closed output is final, and ends the command
             out.say(f"gorilla: {error}", "bad")
         time.sleep(min(interval_s, _SLEEP_S_MAX))
@@ -260,7 +260,7 @@ def _send_samples(cli: CliState, notifier: "Notifier", heartbeat: "Heartbeat | N
     from gorilla.cli.jobs.notifier.checks import explain_obstacle
     from gorilla.cli.jobs.notifier.wording import make_samples
 
-    obstacle = notifier.check_access()
+    obstacle = notifier.verify_access()
     jobs = format_count(notifier.fetch_counts().scheduled, "scheduled job")
     note = f"This is only a sample. The notifier sees {jobs}."
     for message in make_samples(notifier.scope, note, wall_clock_now()):

@@ -1,13 +1,12 @@
 """Suggests what to do about a job's problems. No I/O."""
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
 
 from msgspec import UNSET
 
 from gorilla.text.quantities import format_exact_duration
 from gorilla.text.shell import format_command
-from gorilla.wire.jobs import JobBody, ScheduleBody
+from gorilla.wire.jobs import JobBody, JobRunBody, ScheduleBody
 
 
 def suggest_remedies(body: JobBody) -> Iterator[str]:
@@ -19,7 +18,8 @@ def suggest_remedies(body: JobBody) -> Iterator[str]:
         yield from _guess_remedies(body)
         return
     this_command = format_command("gorilla job show", [body.resource])
-    for remedy, command in dict.fromkeys((one.remedy, one.command) for one in body.findings):
+    advice = dict.fromkeys((finding.remedy, finding.command) for finding in body.findings)
+    for remedy, command in advice:
         if remedy:
             yield remedy
         if command and command != this_command:
@@ -41,7 +41,8 @@ def _suggest_missing_job_runs(body: JobBody) -> Iterator[str]:
 
 
 def _guess_remedies(body: JobBody) -> Iterator[str]:
-    name, live = body.resource, [one for one in body.schedules if not one.replaced_by]
+    name = body.resource
+    live = [schedule for schedule in body.schedules if not schedule.replaced_by]
     if body.lost_standby:
         yield "Check the scheduler, the job's line and the token on the machine that is missing."
     if body.running and body.state in {"missed", "failed"}:
@@ -74,13 +75,8 @@ def _suggest_reruns(body: JobBody, live: Sequence[ScheduleBody]) -> Iterator[str
     failures = [run for run in body.runs if run.outcome in {"failed", "lost"}]
     if body.state == "failed" and not repeats:
         repeats = [[f"--once-for={run.label}"] for run in failures if not run.schedule][:1]
-    for schedule in (one for one in behind if one.attempts and one.state == "failed"):
-        for run in islice((one for one in failures if one.schedule == schedule.schedule), 1):
-            forget = format_command("gorilla label forget", [body.resource, run.label])
-            yield (
-                "If the attempts for this due time are used up, give a higher --attempts, or first "
-                f"allow new ones as an operator: {forget}"
-            )
+    for schedule in behind:
+        yield from _suggest_further_attempts(body, schedule, failures)
     if repeats:
         yield (
             "To make up for the run, add these options to the job's own line. The cluster knows "
@@ -90,6 +86,22 @@ def _suggest_reruns(body: JobBody, live: Sequence[ScheduleBody]) -> Iterator[str
         line = format_command("gorilla run", [body.resource], *options)
         # Only the first -- ends the options; a second one would be taken for the command.
         yield f"{line} COMMAND" if body.resource.startswith("-") else f"{line} -- COMMAND"
+
+
+def _suggest_further_attempts(
+    body: JobBody, schedule: ScheduleBody, failures: Sequence[JobRunBody]
+) -> Iterator[str]:
+    """Say how to repeat the latest failure of a schedule whose attempts are limited."""
+    if not schedule.attempts or schedule.state != "failed":
+        return
+    for run in failures:
+        if run.schedule == schedule.schedule:
+            forget = format_command("gorilla label forget", [body.resource, run.label])
+            yield (
+                "If the attempts for this due time are used up, give a higher --attempts, or first "
+                f"allow new ones as an operator: {forget}"
+            )
+            return
 
 
 def _build_rerun_options(body: JobBody, schedule: ScheduleBody) -> list[str]:

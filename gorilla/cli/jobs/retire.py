@@ -70,7 +70,7 @@ def retire(
         cli.out.say(f"Retired {what}.")
         return
     scope = drop_covered_prefixes(prefixes)
-    scheduled = sum(client.jobs.page(one, limit=1).counts.scheduled for one in scope)
+    scheduled = sum(client.jobs.page(prefix, limit=1).counts.scheduled for prefix in scope)
     names = fetch_job_names(cli, scope)
     what = f"{format_count(len(names), 'job')} below {' and '.join(scope)}"
     cli.confirm(f"Retire {what} ({scheduled} with a schedule)?", yes=yes)

@@ -187,8 +187,10 @@ def _job_sort_key(body: JobBody) -> tuple[bool, int]:
 
 
 def _sum_counts(counts: Collection[JobCountsBody]) -> JobCountsBody:
-    fields = JobCountsBody.__struct_fields__
-    return JobCountsBody(**{x: sum(getattr(one, x) or 0 for one in counts) for x in fields})
+    totals = {}
+    for field in JobCountsBody.__struct_fields__:
+        totals[field] = sum(getattr(page_counts, field) or 0 for page_counts in counts)
+    return JobCountsBody(**totals)
 
 
 def _counts_any_problem(counts: JobCountsBody) -> bool:
@@ -213,7 +215,8 @@ def _find_unreported_problem(body: JobBody, now_ms: int) -> str:
     ends = (run.outcome for run in body.runs if run.outcome not in {"running", "unknown"})
     if body.state == "running" and next(ends, "succeeded") != "succeeded":
         return "its previous run failed or was missed"
-    is_early = any(one.due_at_ms > now_ms + _EARLY_START_MS_MAX for one in body.schedules)
+    latest_due_ms = now_ms + _EARLY_START_MS_MAX
+    is_early = any(schedule.due_at_ms > latest_due_ms for schedule in body.schedules)
     return "its latest run is due in the future" if is_early else ""
 
 

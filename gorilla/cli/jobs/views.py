@@ -68,9 +68,10 @@ def format_job(body: JobBody) -> list[View]:
         ("last success", format_run(body.last_success or None, body) or "none is remembered"),
         ("waiting", body.waiting or None),
         ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
-        *(("ended", _describe_ending(one)) for one in body.ended_schedules or ()),
+        *(("ended", _describe_ending(ended)) for ended in body.ended_schedules or ()),
     ]
-    views: list[View] = [NameValueList(facts), *(_format_schedule(body, x) for x in body.schedules)]
+    views: list[View] = [NameValueList(facts)]
+    views += [_format_schedule(body, schedule) for schedule in body.schedules]
     if body.runs:
         views.append(Table(_RUN_COLUMNS, [_format_run_row(body, run) for run in body.runs]))
     return [*views, *_format_failures(body)]
@@ -92,7 +93,7 @@ def summarize_findings(jobs: Sequence[JobBody]) -> Iterator[str]:
     """Yield what has happened to the first few of the listed jobs, and where the remedies are."""
     explained = [(job.resource, job.findings) for job in jobs if job.findings]
     for name, findings in explained[:_EXPLAINED_JOBS_MAX]:
-        yield from (f"{name} {describe_job_finding(one)}" for one in findings)
+        yield from (f"{name} {describe_job_finding(finding)}" for finding in findings)
     if explained:
         show = format_command("gorilla job show", [explained[0][0]])
         yield f"For a job's details, and what to do: {show}"
@@ -159,7 +160,7 @@ def _describe_ending(ended: EndedScheduleBody) -> str:
 
 
 def _is_only_registered(schedule: ScheduleBody) -> bool:
-    return {one.state for one in schedule.machines or ()} == {"registered"}
+    return {machine.state for machine in schedule.machines or ()} == {"registered"}
 
 
 def describe_machine(machine: ScheduleMachineBody) -> str:

@@ -13,11 +13,12 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gorilla.cli.failures import ExitCode
-from gorilla.cli.jobs.notifier import checks, destinations, outages
+from gorilla.cli.jobs.notifier import checks, destinations, outages, rounds
 from gorilla.cli.jobs.notifier.checks import Notifier, name_lock
-from gorilla.cli.jobs.notifier.destinations import ShellLine
+from gorilla.cli.jobs.notifier.destinations import ShellLine, Webhook
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.domain.access import Right
 from gorilla.wire.failure_text import encode_failure_header
@@ -72,15 +73,15 @@ class NotifiedJobs:
     def notify(self, *options, **environment):
         return self.shell(*self.arguments, *options, **environment)
 
-    def look(self, at, *options):
-        """Return the messages of a look that succeeds in silence."""
+    def check(self, at, *options):
+        """Return the messages of a check that succeeds in silence."""
         self.set_time(at)
         ran = self.notify(*options)
         assert (ran.code, ran.out, ran.err) == (ExitCode.OK, "", "")
         return self.receiver.take()
 
     def titles(self, at, *options):
-        return [one["title"].removeprefix("[Gorilla] ") for one in self.look(at, *options)]
+        return [one["title"].removeprefix("[Gorilla] ") for one in self.check(at, *options)]
 
     def start(self, *options):
         return started(*self.arguments, *options, **self.shell.environment)
@@ -91,6 +92,12 @@ class NotifiedJobs:
     def checkpoint(self):
         [saved] = self.shell.json("checkpoint", "list")
         return saved
+
+    def hold_lock(self):
+        """Take the notifier's lock as somebody else, and return its release."""
+        lock = name_lock("db/", Webhook(self.receiver.url))
+        token = self.shell.token(lock, timeout="3600")
+        return partial(self.shell.done, "lock", "release", lock, token)
 
 
 @pytest.fixture(autouse=True)
@@ -114,20 +121,47 @@ def site(served, shell, receiver):
 
 @pytest.fixture
 def failed(site):
-    """A site whose job has failed since the notifier's last look."""
+    """A site whose job has failed since the notifier's last check."""
     site.run("01 21:00")
-    assert site.look("02 20:59") == []
+    assert site.check("02 20:59") == []
     site.run("02 21:00", failure="pg_dump: password authentication failed")
     site.set_time("02 21:01")
     return site
 
 
+@pytest.fixture
+def pauses(monkeypatch):
+    """The pauses of a notifier that waits for its lock; each counts as 15 s."""
+    slept = []
+    clock = {"sleep": lambda _: slept.append(15), "monotonic": lambda: sum(slept)}
+    monkeypatch.setattr(checks, "Notifier", partial(Notifier, **clock))
+    return slept
+
+
+def around_first_acquire(monkeypatch, before=lambda: None, after=lambda: None):
+    """Let something happen just before and just after a notifier first requests its lock."""
+    try_lock = Notifier._try_lock
+
+    def interfere(notifier):
+        monkeypatch.setattr(Notifier, "_try_lock", try_lock)
+        before()
+        hold_or_refusal = try_lock(notifier)
+        after()
+        return hold_or_refusal
+
+    monkeypatch.setattr(Notifier, "_try_lock", interfere)
+
+
+def list_state_files(name):
+    return list(Path.home().glob(f".local/state/gorilla/{name}-*"))
+
+
 def test_a_problem_and_its_recovery_are_reported_once_each(failed):
-    [message] = failed.look("02 21:01")
+    [message] = failed.check("02 21:01")
     finding = failed.finding()
-    assert failed.look("02 21:02") == failed.look("03 20:59") == []
+    assert failed.check("02 21:02") == failed.check("03 20:59") == []
     failed.run("03 21:00")
-    [recovery] = failed.look("03 21:01")
+    [recovery] = failed.check("03 21:01")
 
     assert message["changes"] == [
         {
@@ -146,7 +180,7 @@ def test_a_problem_and_its_recovery_are_reported_once_each(failed):
     ]
     assert recovery["title"] == "[Gorilla] db/backup has recovered"
     assert (message["ok"], recovery["ok"], message["topic"]) == (False, True, recovery["topic"])
-    assert failed.look("03 21:02") == []
+    assert failed.check("03 21:02") == []
 
 
 def test_each_destination_first_gets_the_present_problems(failed, tmp_path):
@@ -174,12 +208,12 @@ def test_each_destination_first_gets_the_present_problems(failed, tmp_path):
     assert SECRET not in failed.shell.done("checkpoint", "list", "-o", "json")
 
 
-def test_missed_runs_and_problems_between_two_looks_are_reported(failed):
+def test_missed_runs_and_problems_between_two_checks_are_reported(failed):
     failed.run("02 21:00:30")
     assert failed.titles("02 21:01") == ["db/backup failed, and a later run succeeded"]
     failed.run("04 21:00")
     assert failed.titles("04 21:01") == ["db/backup skipped a run, and a later run succeeded"]
-    [missed] = failed.look("05 22:01")
+    [missed] = failed.check("05 22:01")
     assert missed["title"] == "[Gorilla] db/backup missed a run"
     assert "\nDue: Fri 5 Mar 22:00 CET\n" in missed["text"]
     assert "Schedule:" not in missed["text"]
@@ -190,7 +224,7 @@ def test_a_job_with_several_schedules_names_that_of_the_miss_and_that_of_the_suc
     site.run("01 21:00:30", grace=60)
     site.run("02 21:00", schedule="0 22 * * 1-5")
 
-    [missed] = site.look("02 21:02")
+    [missed] = site.check("02 21:02")
 
     assert "\nSchedule: 0 22 * * *\nDue: Tue 2 Mar 22:00 CET\n" in missed["text"]
     assert "\nLast success: Tue 2 Mar 22:00 CET, for the schedule 0 22 * * 1-5\n" in missed["text"]
@@ -218,7 +252,7 @@ def test_a_healthy_hour_gives_no_message_and_a_hold_only_every_ten_minutes(site)
     for minute in range(60):
         if minute % 5 == 0:
             site.run(f"01 10:{minute:02}", schedule="*/5 * * * *")
-        assert site.look(f"01 10:{minute:02}:01") == []
+        assert site.check(f"01 10:{minute:02}:01") == []
         holds |= {one.fencing_token for one in site.table.results.checkpoints.items.values()}
 
     assert 6 <= len(holds) <= 7
@@ -229,7 +263,7 @@ def test_a_lasting_problem_takes_one_hold_a_minute_and_delays_no_other_message(f
     holds = set()
     for minute in range(2, 6):
         for second in (0, 1, 20):
-            assert failed.look(f"02 21:{minute:02}:{second:02}") == []
+            assert failed.check(f"02 21:{minute:02}:{second:02}") == []
             holds |= {one.fencing_token for one in failed.table.results.checkpoints.items.values()}
     failed.run("02 21:05:21", "db/vacuum", failure="no space")
 
@@ -238,10 +272,10 @@ def test_a_lasting_problem_takes_one_hold_a_minute_and_delays_no_other_message(f
     assert failed.titles("02 21:05:31") == failed.titles("02 21:07") == []
 
 
-def test_a_notifier_takes_no_hold_if_another_has_saved_during_its_look(failed, monkeypatch):
+def test_a_notifier_takes_no_hold_if_another_has_saved_during_its_check(failed, monkeypatch):
     class Overtaken(Notifier):
-        def _plan(self, checkpoint, outage):
-            plan = super()._plan(checkpoint, outage)
+        def _plan_check(self, checkpoint, outage):
+            plan = super()._plan_check(checkpoint, outage)
             if not tokens:
                 with failed.start() as other:
                     assert other.wait(RUN_S_MAX) == ExitCode.OK
@@ -250,23 +284,23 @@ def test_a_notifier_takes_no_hold_if_another_has_saved_during_its_look(failed, m
             return plan
 
     tokens = []
-    failed.look("02 21:01")
+    failed.check("02 21:01")
     monkeypatch.setattr(checks, "Notifier", Overtaken)
 
-    assert failed.look("02 21:02") == []
+    assert failed.check("02 21:02") == []
     probe = failed.shell.json("lock", "acquire", "probe", "--timeout", "5")
     assert probe["fencingToken"] == tokens[0] + 1
 
 
 def test_retiring_the_last_broken_job_ends_the_problems_once(failed):
-    [problem] = failed.look("02 21:01")
+    [problem] = failed.check("02 21:01")
     failed.shell.done("job", "retire", "db/backup", "--yes", "--reason", "gone")
 
-    [end] = failed.look("02 21:02")
+    [end] = failed.check("02 21:02")
 
     assert end["text"] == "[Gorilla] Jobs below db/: no problems any more"
     assert (end["ok"], end["topic"]) == (True, problem["topic"])
-    assert failed.look("02 21:03") == []
+    assert failed.check("02 21:03") == []
 
 
 def test_a_job_that_fails_more_often_than_the_node_retains_is_reported_once(site):
@@ -297,7 +331,7 @@ def test_a_prefix_without_jobs_is_reported_once_even_if_the_first_delivery_fails
     assert "no job with a schedule is known yet" in site.notify().err
     [message] = receiver.take()
     assert message["title"] == "[Gorilla] Jobs below db/: none with a schedule is known yet"
-    assert site.look("01 21:02") == []
+    assert site.check("01 21:02") == []
 
 
 def test_a_missing_token_file_is_printed_and_sent_once_and_so_is_its_return(site, tmp_path):
@@ -311,7 +345,7 @@ def test_a_missing_token_file_is_printed_and_sent_once_and_so_is_its_return(site
     assert [(one.code, f"{tmp_path}/token" in one.err) for one in broken] == [(2, True)] * 2
     assert f"{tmp_path}/token" in message["text"]
     assert "can't use the cluster" in mailed.out
-    assert [one["event"] for one in site.look("01 21:01")] == ["available"]
+    assert [one["event"] for one in site.check("01 21:01")] == ["available"]
 
 
 def test_the_end_of_an_outage_is_reported_even_if_its_beginning_could_not_be(site, receiver):
@@ -326,21 +360,21 @@ def test_the_end_of_an_outage_is_reported_even_if_its_beginning_could_not_be(sit
     assert site.notify("--outage-after=0", "--deadline=0.1").code == ExitCode.IO
     site.served.run(lambda: call(consensus.elect))
 
-    assert [one["event"] for one in site.look("01 21:01")] == ["available"]
-    assert site.look("01 21:02") == []
+    assert [one["event"] for one in site.check("01 21:01")] == ["available"]
+    assert site.check("01 21:02") == []
 
 
 def test_remind_repeats_what_is_still_wrong(failed):
-    def look(at):
+    def check(at):
         return failed.titles(at, "--remind", "6h")
 
-    assert look("02 21:01") == ["db/backup failed"]
-    assert look("03 03:00") == []
-    assert look("03 03:02") == ["Reminder: db/backup failed"]
-    assert look("03 03:03") == []
+    assert check("02 21:01") == ["db/backup failed"]
+    assert check("03 03:00") == []
+    assert check("03 03:02") == ["Reminder: db/backup failed"]
+    assert check("03 03:03") == []
     failed.run("03 04:00", startedAt="2027-03-02T21:00:00Z")
-    assert look("03 04:01") == ["db/backup has recovered"]
-    assert look("03 20:00") == []
+    assert check("03 04:01") == ["db/backup has recovered"]
+    assert check("03 20:00") == []
 
 
 @pytest.mark.parametrize("count", [50, long(20_000)])
@@ -349,20 +383,20 @@ def test_many_failures_make_one_short_message(site, count):
         names = (f"db/shard-{number}" for number in range(first, first + 50))
         site.run("01 21:00", *names, failure="no space left\n" * 10)
 
-    [message] = site.look("01 21:01")
+    [message] = site.check("01 21:01")
 
     assert message["title"] == f"[Gorilla] Jobs below db/: {count:,} failed"
     assert (message["text"].count("• db/shard-"), len(message["changes"])) == (50, 50)
     assert ("and 19,950 more" in message["text"]) == (count > 50)
     assert len(message["text"].encode()) < 4_000
-    assert site.look("01 21:02") == []
+    assert site.check("01 21:02") == []
 
 
 def test_the_longest_names_and_outputs_still_fit(site):
     names = [f"db/{number}{'🦍' * 250}" for number in range(3)]
     site.run("01 21:00", *names, failure="@" * 1_000)
 
-    [message] = site.look("01 21:01")
+    [message] = site.check("01 21:01")
 
     assert len(message["text"].encode()) < 4_000
     assert message["text"].startswith("[Gorilla] Jobs below db/: 3 failed\n\n• db/0🦍")
@@ -374,7 +408,7 @@ def test_names_and_output_stay_text(site, tmp_path):
     output = "Bcc: x@example.com\n.\n~! touch ran\n```\n<!channel> &#64;all"
     site.run("01 21:00", name, failure=output, owner="@all")
 
-    [message] = site.look("01 21:01")
+    [message] = site.check("01 21:01")
     site.shell.done(*NOTIFY, "-c", f"cd {tmp_path}; echo $GORILLA_SUBJECT > subject; cat > mail")
 
     assert re.findall(r"[<>]|@\w|&[#\w]|]\(|`+", message["text"]) == ["```", "```"]
@@ -389,12 +423,14 @@ def test_names_and_output_stay_text(site, tmp_path):
     [
         ([(500, {})], "was not delivered: the webhook responded with status 500"),
         ([(307, {"Location": "/elsewhere"})], "status 307, and redirects are not followed"),
+        ([(500, {"Retry-After": "0"})], "status 500."),
+        ([(503, {})], "status 503"),
         ([(429, {"Retry-After": "3600"})], "status 429"),
         ([(429, {"Retry-After": "0"})] * 3, "status 429"),
         ([(0, {})], "may not have been delivered: the webhook did not respond within 1 s"),
     ],
 )
-def test_a_message_that_the_webhook_does_not_take_is_sent_at_the_next_look(
+def test_a_message_that_the_webhook_does_not_take_is_sent_at_the_next_check(
     failed, receiver, monkeypatch, script, cause
 ):
     receiver.script.extend(script)
@@ -459,21 +495,106 @@ def test_a_second_machine_waits_for_the_holder_and_is_silent_only_if_that_has_de
     assert second.code == (ExitCode.REFUSED if sent and "1h" in rules else ExitCode.OK)
 
 
-def test_a_lock_that_stays_held_delays_a_message_by_less_than_a_minute(failed, monkeypatch):
-    failed.shell.token(failed.checkpoint()["resource"], timeout="3600")
-    slept = []
-    clock = {"sleep": lambda _: slept.append(15), "monotonic": lambda: sum(slept)}
-    monkeypatch.setattr(checks, "Notifier", partial(Notifier, **clock))
+def test_a_lock_that_stays_held_delays_a_message_by_less_than_a_minute(failed, pauses):
+    failed.hold_lock()
 
     ran = failed.notify()
 
-    assert (ran.code, "is held by" in ran.err, sum(slept)) == (ExitCode.REFUSED, True, 45)
+    assert (ran.code, "is held by" in ran.err, sum(pauses)) == (ExitCode.REFUSED, True, 45)
+    assert "another machine may repeat the message" in ran.err
+    assert "policy" not in ran.err
     assert [one["title"] for one in failed.receiver.take()] == ["[Gorilla] db/backup failed"]
+
+
+def test_a_check_without_news_leaves_the_saving_to_the_locks_holder(failed, pauses):
+    failed.check("02 21:01")
+    failed.hold_lock()
+    failed.set_time("02 21:02")
+
+    ran = failed.notify(XDG_STATE_HOME="/dev/null")
+
+    assert (ran.code, ran.err, pauses) == (ExitCode.OK, "", [])
+
+
+def test_a_refusal_without_a_holder_delays_no_message_but_may_repeat_it(failed, pauses):
+    failed.shell.done("policy", "set", "db/.", "--owner", "cron")
+
+    ran = failed.notify(XDG_STATE_HOME="/dev/null")
+
+    assert (len(failed.receiver.take()), pauses) == (1, [])
+    assert "the message will be repeated" in ran.err
+
+
+def test_a_lock_that_is_released_just_after_its_refusal_is_requested_again(
+    failed, monkeypatch, pauses
+):
+    around_first_acquire(monkeypatch, after=failed.hold_lock())
+
+    assert failed.titles("02 21:01") == ["db/backup failed"]
+    assert len(pauses) == 1
+
+
+def test_a_message_that_another_notifier_sends_just_before_the_grant_is_not_repeated(
+    failed, monkeypatch
+):
+    saved = []
+    around_first_acquire(monkeypatch, lambda: (failed.notify(), saved.append(failed.checkpoint())))
+
+    assert failed.titles("02 21:01") == ["db/backup failed"]
+    assert [failed.checkpoint()] == saved
+
+
+def test_a_notifier_that_another_has_overtaken_stores_nothing_locally(failed, monkeypatch):
+    around_first_acquire(monkeypatch, lambda: (failed.notify(), failed.hold_lock()))
+
+    assert failed.titles("02 21:01") == ["db/backup failed"]
+    assert list_state_files("progress") == []
+
+
+def test_a_check_that_only_reads_fetches_the_checkpoint_once(site, monkeypatch):
+    site.run("01 21:00")
+    site.check("01 21:01")
+    fetch, fetched = Notifier._fetch_checkpoint, []
+    monkeypatch.setattr(Notifier, "_fetch_checkpoint", lambda own: fetched.append(1) or fetch(own))
+
+    assert (site.check("01 21:02"), len(fetched)) == ([], 1)
+
+
+def test_an_outage_during_the_save_is_an_outage_and_repeats_no_message(failed, monkeypatch):
+    consensus, deliver = failed.served.past.api.node.consensus, Webhook.deliver
+
+    async def lose_leader():
+        consensus.lose_leader()
+
+    def deliver_and_lose_leader(webhook, message):
+        deliver(webhook, message)
+        failed.served.run(lose_leader)
+
+    monkeypatch.setattr(Webhook, "deliver", deliver_and_lose_leader)
+
+    ran = failed.notify("--deadline=1")
+
+    assert (ran.code, ran.err) == (ExitCode.UNAVAILABLE, "")
+    assert len(list_state_files("progress")) == 1
+
+
+def test_a_test_passes_while_another_notifier_holds_the_lock(failed):
+    failed.hold_lock()
+
+    assert failed.notify("--test").code == ExitCode.OK
+
+
+def test_a_notifier_without_a_prefix_watches_all_jobs(site):
+    site.run("01 21:00", "web/report", failure="no space")
+    site.set_time("01 21:01")
+
+    assert "web/report failed" in site.shell.done("job", "notify")
+    assert "sees 1 scheduled job" in site.shell("job", "notify", "--test").err
 
 
 @pytest.mark.parametrize("rule", [("--min-gap", "25d"), ("--owner", "cron")])
 def test_a_policy_on_the_prefix_mutes_nothing_and_each_message_names_the_remedy(site, rule):
-    def look(minute):
+    def check(minute):
         site.set_time(f"02 21:{minute:02}:30")
         ran = site.notify()
         return ran.code, bool(ran.err), [one["title"][10:] for one in site.receiver.take()]
@@ -483,8 +604,8 @@ def test_a_policy_on_the_prefix_mutes_nothing_and_each_message_names_the_remedy(
     site.notify()
     site.run("02 21:00", failure="no space")
 
-    assert look(1) == (ExitCode.REFUSED, True, ["db/backup failed"])
-    assert look(2) == look(4) == (ExitCode.REFUSED, False, [])
+    assert check(1) == (ExitCode.REFUSED, True, ["db/backup failed"])
+    assert check(2) == check(4) == (ExitCode.REFUSED, False, [])
     site.run("02 21:05")
     site.set_time("02 21:05:30")
     site.notify()
@@ -493,7 +614,7 @@ def test_a_policy_on_the_prefix_mutes_nothing_and_each_message_names_the_remedy(
     assert (recovery["ok"], remedy in site.notify("--test").err) == (True, True)
     site.receiver.take()
     site.shell.done(*shlex.split(remedy))
-    assert look(6) == (ExitCode.OK, False, [])
+    assert check(6) == (ExitCode.OK, False, [])
 
 
 def test_a_hold_that_ends_during_the_delivery_repeats_no_message(failed, tmp_path):
@@ -508,7 +629,7 @@ def test_a_hold_that_ends_during_the_delivery_repeats_no_message(failed, tmp_pat
     assert (tmp_path / "mail").read_text().count("[Gorilla] db/backup failed") == 1
 
 
-def test_the_heartbeat_follows_only_looks_that_leave_nothing_to_deliver(failed, tmp_path):
+def test_the_heartbeat_follows_only_checks_that_leave_nothing_to_deliver(failed, tmp_path):
     with receiving() as monitor:
         (tmp_path / "url").write_text(f"{monitor.url}\n")
         option = ("--heartbeat-file", str(tmp_path / "url"))
@@ -541,6 +662,35 @@ def test_a_failing_heartbeat_is_printed_once_and_affects_no_message(failed, opti
     assert [one["event"] for one in failed.receiver.accepted].count("changes") == 1
 
 
+def test_a_heartbeat_that_fails_again_after_half_an_hour_is_printed_again(failed, monkeypatch):
+    def is_printed(minute):
+        monkeypatch.setattr(rounds, "wall_clock_now", lambda: began + minute * MINUTE)
+        return bool(failed.notify("--heartbeat-file", "/dev/null").err)
+
+    began = wall_clock_now()
+
+    assert [is_printed(minute) for minute in (0, 29, 59)] == [True, False, True]
+
+
+def test_a_failing_heartbeat_that_cannot_be_remembered_is_not_mailed_every_minute(failed):
+    ran = failed.notify("--heartbeat-file", "/dev/null", XDG_STATE_HOME="/dev/null")
+
+    assert (ran.code, ran.err) == (ExitCode.IO, "")
+
+
+def test_a_check_that_a_leaders_late_clock_postpones_sends_no_heartbeat(failed, monkeypatch):
+    fetch_changes = Notifier._fetch_changes
+
+    def fetch_from_late_leader(notifier, since_ms):
+        return replace(fetch_changes(notifier, since_ms), until_ms=since_ms - 1_000)
+
+    monkeypatch.setattr(Notifier, "_fetch_changes", fetch_from_late_leader)
+    with receiving() as monitor:
+        assert failed.check("02 21:02", "--heartbeat", monitor.url) == []
+
+    assert monitor.requests == []
+
+
 @pytest.mark.parametrize(
     ("body", "code", "test_code"),
     [("OK", 0, 0), ("OK (not found)", 74, 74), ("OK (rate limited)", 0, 74)],
@@ -549,42 +699,42 @@ def test_a_heartbeat_that_the_monitor_ignores_is_no_success(failed, body, code, 
     failed.receiver.response_body = b"OK (not found)"  # means nothing from a webhook
     with receiving() as monitor:
         monitor.response_body = f"{body}\n".encode()
-        look = failed.notify("--heartbeat", monitor.url)
+        check = failed.notify("--heartbeat", monitor.url)
         test = failed.notify("--heartbeat", monitor.url, "--test")
 
-    assert (look.code, body in look.err) == (code, bool(code))
+    assert (check.code, body in check.err) == (code, bool(code))
     assert (test.code, body in test.err) == (test_code, bool(test_code))
-    assert SECRET not in look.err + test.err
+    assert SECRET not in check.err + test.err
 
 
 def test_a_miss_names_the_outage_that_another_machine_has_seen(site, monkeypatch):
     site.run("01 21:00")
-    assert site.look("02 20:55") == []
+    assert site.check("02 20:55") == []
     consensus, began = site.served.past.api.node.consensus, wall_clock_now()
 
     async def call(switch):
         switch()
 
-    def look_from_web_2(minute, *options):
+    def check_from_web_2(minute, *options):
         monkeypatch.setattr(outages, "wall_clock_now", lambda: began + minute * MINUTE)
         home = {"GORILLA_MACHINE": "web-2", "XDG_STATE_HOME": f"{Path.home()}/web-2"}
         site.notify("--outage-after=1h", *options, **home)
 
     site.served.run(lambda: call(consensus.lose_leader))
     for minute in (0, 4):
-        look_from_web_2(minute, "--deadline=0.1")
+        check_from_web_2(minute, "--deadline=0.1")
     site.served.run(lambda: call(consensus.elect))
     site.set_time("02 21:03")
-    look_from_web_2(5)
+    check_from_web_2(5)
 
-    [missed] = site.look("02 22:01")
+    [missed] = site.check("02 22:01")
 
     outage = "web-2 could not reach the cluster from Tue 2 Mar 21:58 CET to Tue 2 Mar 22:02 CET"
     assert outage in missed["text"]
     assert "If the next run is missed too, check the scheduler" in missed["text"]
     site.run("03 21:00")
-    site.look("03 21:01")
-    assert "outage" not in site.look("04 22:01")[0]["text"]
+    site.check("03 21:01")
+    assert "outage" not in site.check("04 22:01")[0]["text"]
 
 
 def test_every_goes_on_after_errors_sends_once_from_two_machines_and_ends_on_sigterm(
@@ -613,10 +763,10 @@ def test_after_an_unusable_checkpoint_the_notifier_starts_over_and_says_so(faile
     token = f"--lock-token={failed.shell.token(lock)}"
     failed.shell.done("checkpoint", "save", value, "--lock", lock, token, "--release")
 
-    [message] = failed.look("02 21:01")
+    [message] = failed.check("02 21:01")
 
     assert "db/backup failed\nThe notifier's checkpoint was unreadable, or ahead" in message["text"]
-    assert failed.look("02 21:02") == []
+    assert failed.check("02 21:02") == []
 
 
 def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_end(
@@ -625,7 +775,7 @@ def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_
     site.run("01 21:00")
     node, began = site.served.past.api.node, wall_clock_now()
 
-    def look(minute, machine="web-1"):
+    def check(minute, machine="web-1"):
         monkeypatch.setattr(socket, "gethostname", lambda: machine)
         now = began + timedelta(minutes=minute)
         monkeypatch.setattr(outages, "wall_clock_now", lambda: now)
@@ -638,17 +788,17 @@ def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_
 
     is_up, is_cut_off = False, "can't reach the cluster, so no job can start there"
     site.served.run(switch)
-    assert look(0) == look(2) == look(0, "web-2") == []
-    assert look(3) == [f"[Gorilla] web-1 {is_cut_off}"]
-    assert look(4) == []
-    assert look(4, "web-2") == [f"[Gorilla] web-2 {is_cut_off}"]
+    assert check(0) == check(2) == check(0, "web-2") == []
+    assert check(3) == [f"[Gorilla] web-1 {is_cut_off}"]
+    assert check(4) == []
+    assert check(4, "web-2") == [f"[Gorilla] web-2 {is_cut_off}"]
     is_up = True
     site.served.run(switch)
-    assert look(5) == ["[Gorilla] web-1 can reach the cluster again"]
-    assert look(6) == []
+    assert check(5) == ["[Gorilla] web-1 can reach the cluster again"]
+    assert check(6) == []
     is_up = False
     site.served.run(switch)
-    assert look(20) == []
+    assert check(20) == []
     assert len(list(tmp_path.glob(".local/state/gorilla/*"))) == 2
 
 
@@ -663,14 +813,19 @@ async def test_a_teams_token_is_enough_and_a_refusal_is_printed_and_sent_once(re
         team = await api.allow("team", grant(Right.LOCK, prefixes=("db/",)))
         reader = await api.allow("reader", grant(Right.LOOK))
 
-        async def look(token, *more):
+        async def check(token, *more):
             options = ("--webhook", receiver.url, "--outage-after=0", f"--token={token}", *more)
             return await asyncio.to_thread(Shell(api.api.base_url), *NOTIFY, *options)
 
-        refused = [await look(reader, "--test"), await look(reader), await look("gorilla_expired")]
-        first, second = await look(team), await look(team)
+        refused = [
+            await check(reader, "--test"),
+            await check(reader),
+            await check("gorilla_expired"),
+        ]
+        first, second = await check(team), await check(team)
 
     assert [(one.code, bool(one.err)) for one in refused] == [(ExitCode.DENIED, True)] * 3
+    assert ["needs the right to lock" in one.err for one in refused[1:]] == [True, False]
     assert [one["event"] for one in receiver.accepted] == ["refused", "noJobs", "available"]
     assert "no job with a schedule is known yet below 'db/'" in first.err
     assert (first.code, second.code, second.err) == (0, 0, "")
@@ -738,6 +893,10 @@ def test_the_webhooks_certificate_is_verified(failed, tmp_path):
         (["--webhook", f"{DEAD}/{SECRET}", "-c", "cat"], ExitCode.USAGE),
         ([f"{DEAD}/{SECRET}"], ExitCode.USAGE),
         (["-c", " "], ExitCode.USAGE),
+        (["--webhook", f"http:///{SECRET}"], ExitCode.USAGE),
+        (["--webhook", f"http://127.0.0.1:0/{SECRET}"], ExitCode.USAGE),
+        (["--page-url", "https://locks.example/#/jobs"], ExitCode.USAGE),
+        (["--heartbeat", f"{DEAD}/{SECRET}", "--heartbeat-file", "/dev/null"], ExitCode.USAGE),
     ],
 )
 def test_a_wrong_destination_is_an_error_without_the_url(shell, options, code):
@@ -777,7 +936,7 @@ def test_the_manuals_recipe_for_pagerduty_pages_for_each_job_and_leaves_nothing_
 ):
     arguments, incidents = install_recipe(failed, tmp_path, "pagerduty"), {}
 
-    def look(*options):
+    def check(*options):
         failed.shell.done(*arguments, *options)
         for event in failed.receiver.take():
             assert event["routing_key"] == "R0UTING"
@@ -787,18 +946,18 @@ def test_the_manuals_recipe_for_pagerduty_pages_for_each_job_and_leaves_nothing_
                 incidents.pop(event["dedup_key"], None)
         return [title.split()[1] for title in incidents.values()]
 
-    assert look("--test") == []
-    assert look() == ["db/backup"]
+    assert check("--test") == []
+    assert check() == ["db/backup"]
     failed.run("02 21:02", "db/vacuum", failure="no space")
     failed.set_time("02 21:03")
     failed.receiver.script.append((500, {}))
     assert failed.shell(*arguments).code == ExitCode.IO
-    assert look() == ["db/backup", "db/vacuum"]
+    assert check() == ["db/backup", "db/vacuum"]
     failed.run("02 21:05")
     failed.set_time("02 21:06")
-    assert look() == ["db/vacuum"]
+    assert check() == ["db/vacuum"]
     failed.shell.done("job", "retire", "db/vacuum", "--yes", "--reason", "gone")
-    assert look() == []
+    assert check() == []
 
 
 @pytest.mark.needs("curl")

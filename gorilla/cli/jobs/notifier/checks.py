@@ -1,4 +1,4 @@
-"""One look of a notifier: what has changed since the checkpoint, delivered under the lock.
+"""One check of a notifier: what has changed since the checkpoint, delivered under the lock.
 
 The lock only keeps machines from sending the same message. A machine that can't get the lock, and
 doesn't see the checkpoint advance, delivers without the lock, and remembers its progress locally.
@@ -15,13 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.cli.jobs.notifier.destinations import Destination
-from gorilla.cli.jobs.notifier.plans import (
-    CRON_INTERVAL_S,
-    Plan,
-    Planner,
-    RecentOutage,
-    UnsavedProgress,
-)
+from gorilla.cli.jobs.notifier.plans import CRON_INTERVAL_S, Plan, Planner
+from gorilla.cli.jobs.notifier.progress import RecentOutage, UnsavedProgress
 from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.cli.jobs.notifier.state_files import StateFile
 from gorilla.client import Client, HeldLock
@@ -70,11 +65,11 @@ def explain_obstacle(obstacle: GorillaError, prefix: str) -> str:
     return f"{sentence}\nIf a policy is the cause, exempt the notifiers: {exemption}"
 
 
-class Look(msgspec.Struct, frozen=True):
-    """A look after which its plan has no message left to deliver.
+class CheckResult(msgspec.Struct, frozen=True):
+    """How a check has ended. All messages of its plan have been delivered.
 
     Attributes:
-        is_first: Whether this was the destination's first look ever.
+        is_first: Whether this was the destination's first check ever.
         obstacle: Why the lock or its checkpoint could not be used, although the plan needed that.
 
     """
@@ -95,89 +90,93 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
     monotonic: Callable[[], float] = time.monotonic
     sleep: Callable[[float], object] = time.sleep
 
-    def look(self, outage: RecentOutage | None = None) -> Look:
+    def check_jobs(self, outage: RecentOutage | None = None) -> CheckResult:
         """Deliver what is new, unless the checkpoint shows that another machine has.
 
-        Without news, most looks only read: a hold for each would flood the history.
+        Without news, most checks only read: a hold for each would flood the history.
 
         Raises:
             CommandError: A delivery failed.
             GorillaError: The cluster is away, or refuses the notifier.
 
         """
-        deadline_s, checkpoint = self.monotonic() + WAIT_S_MAX, self._fetch_checkpoint()
-        plan = self._plan(checkpoint, outage)
-        # Cron starts all notifiers at once, so another may have saved while this one planned.
-        if plan.progress is not None and (latest := self._fetch_checkpoint()) != checkpoint:
-            checkpoint, plan = latest, self._plan(latest, outage)
+        deadline_s = self.monotonic() + WAIT_S_MAX
+        plan = self._plan_check(self._fetch_checkpoint(), outage)
+        if plan.progress is not None:
+            # Cron starts all notifiers at once, so another may have saved while this one planned.
+            plan = self._update_plan(plan, self._fetch_checkpoint(), outage)
         while plan.progress is not None:
-            held = self._try_lock()
-            if isinstance(held, HeldLock):
-                return self._finish_under_lock(held, checkpoint, plan, outage)
-            state = self.client.show(self.lock)
-            if (latest := state.checkpoint.value if state.checkpoint else None) != checkpoint:
-                checkpoint, plan = latest, self._plan(latest, outage)
+            hold_or_refusal = self._try_lock()
+            if isinstance(hold_or_refusal, HeldLock):
+                return self._finish_under_lock(hold_or_refusal, plan, outage)
+            refusal, state = hold_or_refusal, self.client.show(self.lock)
+            checkpoint = state.checkpoint.value if state.checkpoint else None
+            plan = self._update_plan(plan, checkpoint, outage)
             # A minimum gap begins with the grant, so its refusal can hide a holder.
-            is_contended = state.held or isinstance(held, LockHeld)
-            if not (plan.is_urgent and is_contended and self.monotonic() < deadline_s):
-                return self._finish_without_lock(held, checkpoint, plan)
+            has_holder = state.held or isinstance(refusal, LockHeld)
+            is_worth_waiting = plan.is_urgent and has_holder
+            if not is_worth_waiting or self.monotonic() >= deadline_s:
+                return self._finish_without_lock(refusal, plan)
             self.sleep(_POLL_INTERVAL_S)
-        return Look(plan)
+        return CheckResult(plan)
 
-    def check_access(self) -> GorillaError | None:
-        """Raise the error with which the cluster would refuse a look; return a mere obstacle."""
+    def verify_access(self) -> GorillaError | None:
+        """Raise the error with which the cluster would refuse a check; return a mere obstacle."""
         self._fetch_changes(None)
-        held = self._try_lock()
-        if isinstance(held, HeldLock):
-            held.release()
+        hold_or_refusal = self._try_lock()
+        if isinstance(hold_or_refusal, HeldLock):
+            hold_or_refusal.release()
             return None
-        return None if isinstance(held, LockHeld) else held
+        if isinstance(hold_or_refusal, LockHeld):  # another notifier is at work
+            return None
+        return hold_or_refusal
 
     def fetch_counts(self) -> JobCountsBody:
         return self.client.jobs.page(self.scope.prefix or None, limit=1).counts
 
     def _finish_under_lock(
-        self, held: HeldLock, checkpoint: object, plan: Plan, outage: RecentOutage | None
-    ) -> Look:
+        self, held: HeldLock, plan: Plan, outage: RecentOutage | None
+    ) -> CheckResult:
         try:
-            if held.checkpoint != checkpoint:  # another machine was quicker
-                checkpoint, plan = held.checkpoint, self._plan(held.checkpoint, outage)
+            plan = self._update_plan(plan, held.checkpoint, outage)
             for message in plan.messages:
                 self.destination.deliver(message)
-            obstacle = self._save_and_release(held, checkpoint, plan)
+            obstacle = self._save_and_release(held, plan)
         finally:
             with suppress(GorillaError):  # the lease is short, and an earlier error matters more
                 held.release()
-        return Look(plan, is_first=checkpoint is None and not obstacle, obstacle=obstacle)
+        if obstacle is not None:
+            return CheckResult(plan, obstacle=obstacle)
+        return CheckResult(plan, is_first=plan.checkpoint is None)
 
-    def _save_and_release(
-        self, held: HeldLock, checkpoint: object, plan: Plan
-    ) -> GorillaError | None:
+    def _save_and_release(self, held: HeldLock, plan: Plan) -> GorillaError | None:
+        """Save the plan's progress, if it has any; return the obstacle if the cluster refuses."""
         if plan.progress is None:
             return None
         try:
             held.release(checkpoint=plan.progress)
         except GorillaError as error:
-            self._remember(checkpoint, plan)
+            self._store_progress_locally(plan)
             if isinstance(error, LockLost | RequestRefused):
                 return error
             raise
         self.unsaved.clear()
         return None
 
-    def _finish_without_lock(self, refusal: GorillaError, checkpoint: object, plan: Plan) -> Look:
+    def _finish_without_lock(self, refusal: GorillaError, plan: Plan) -> CheckResult:
         remark = "The notifier can't use its lock, so another machine may repeat this message."
         why = explain_obstacle(refusal, self.scope.prefix)
         for message in plan.messages:
             note = f"{message.note}\n{remark}\n{why}".lstrip()
             self.destination.deliver(replace(message, note=note))
-        self._remember(checkpoint, plan)
-        return Look(plan, obstacle=refusal if plan.is_urgent else None)
+        self._store_progress_locally(plan)
+        return CheckResult(plan, obstacle=refusal if plan.is_urgent else None)
 
-    def _remember(self, checkpoint: object, plan: Plan) -> None:
-        if plan.progress is not None:
-            consequence = "the message will be repeated" if plan.messages else ""
-            self.unsaved.store(UnsavedProgress(checkpoint, plan.progress), consequence)
+    def _store_progress_locally(self, plan: Plan) -> None:
+        if plan.progress is None:
+            return
+        consequence = "the message will be repeated" if plan.messages else ""
+        self.unsaved.store(UnsavedProgress(plan.checkpoint, plan.progress), consequence)
 
     def _try_lock(self) -> HeldLock | GorillaError:
         """Return the hold, or the error of a holder, a policy or a quota that is in the way."""
@@ -193,7 +192,13 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
         except (Conflict, QuotaExceeded, LockLost) as error:
             return error
 
-    def _plan(self, checkpoint: object, outage: RecentOutage | None) -> Plan:
+    def _update_plan(self, plan: Plan, checkpoint: object, outage: RecentOutage | None) -> Plan:
+        """Return the plan, or a new one if another notifier has replaced its checkpoint."""
+        if checkpoint == plan.checkpoint:
+            return plan
+        return self._plan_check(checkpoint, outage)
+
+    def _plan_check(self, checkpoint: object, outage: RecentOutage | None) -> Plan:
         planner = Planner(
             scope=self.scope,
             fetch_changes=self._fetch_changes,

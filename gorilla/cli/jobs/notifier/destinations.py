@@ -43,7 +43,7 @@ class Destination(Protocol):
         """Deliver a message, or raise an error that contains no secret."""
 
 
-def _undelivered(cause: str, *, is_certain: bool = True) -> CommandError:
+def _build_delivery_error(cause: str, *, is_certain: bool = True) -> CommandError:
     verdict = "was not delivered" if is_certain else "may not have been delivered"
     return CommandError(f"The message {verdict}: {cause}.", ExitCode.IO)
 
@@ -77,14 +77,14 @@ class ShellLine:
                 shell.communicate(data + b"\n", COMMAND_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 cause = f"the command was killed after {COMMAND_TIMEOUT_S:g} s"
-                raise _undelivered(cause, is_certain=False) from None
+                raise _build_delivery_error(cause, is_certain=False) from None
             finally:
                 if shell.returncode is None:
                     with suppress(ProcessLookupError):
                         os.killpg(shell.pid, signal.SIGKILL)
         if code := shell.returncode:
             end = f"exited with {code}" if code > 0 else f"was killed by signal {-code}"
-            raise _undelivered(f"the command {end}")
+            raise _build_delivery_error(f"the command {end}")
 
 
 class Webhook:
@@ -96,7 +96,7 @@ class Webhook:
         try:
             self._url.request(render_json(message), WEBHOOK_ATTEMPTS_MAX)
         except _RequestError as error:
-            raise _undelivered(str(error), is_certain=error.is_certain) from None
+            raise _build_delivery_error(str(error), is_certain=error.is_certain) from None
 
 
 class Heartbeat:
@@ -108,19 +108,21 @@ class Heartbeat:
     def send(self, *, is_test: bool = False) -> None:
         """Raise unless the monitor has counted the request or, outside a test, enough others."""
         try:
-            body = self._url.request(None, 1)  # the next look is the next attempt
+            body = self._url.request(None, 1)  # the next check is the next attempt
         except _RequestError as error:
-            raise _untold(str(error)) from None
+            raise _build_heartbeat_error(str(error)) from None
         if body == _UNKNOWN_CHECK_BODY:
-            raise _untold(
+            raise _build_heartbeat_error(
                 'it responded "OK (not found)", so it has no check with this URL. Copy the '
                 "check's URL again"
             )
         if is_test and body in _RATE_LIMITED_BODIES:
-            raise _untold('it responded "OK (rate limited)". Repeat the test in a minute')
+            raise _build_heartbeat_error(
+                'it responded "OK (rate limited)". Repeat the test in a minute'
+            )
 
 
-def _untold(cause: str) -> CommandError:
+def _build_heartbeat_error(cause: str) -> CommandError:
     return CommandError(f"The monitor was not told: {cause}.", ExitCode.IO)
 
 
@@ -151,19 +153,20 @@ class _SecretUrl:
 
     def request(self, body: bytes | None, attempts: int) -> bytes:
         """Post JSON, or send a GET and return its response's start; raise ``_RequestError``."""
-        status, retry_after, received = self._send_within_timeout(body)
+        response = self._send_within_timeout(body)
         for _ in range(attempts - 1):
-            is_busy = status in {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}
-            is_seconds = re.fullmatch(r"[0-9]{1,9}", retry_after)
-            if not (is_busy and is_seconds) or int(retry_after) > RETRY_AFTER_S_MAX:
+            delay_s = _find_retry_delay_s(response)
+            if delay_s is None:
                 break
-            time.sleep(int(retry_after))
-            status, retry_after, received = self._send_within_timeout(body)
-        if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
-            is_redirect = HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST
-            advice = ", and redirects are not followed" if is_redirect else ""
-            raise _RequestError(f"the {self._noun} responded with status {status}{advice}")
-        return received
+            time.sleep(delay_s)
+            response = self._send_within_timeout(body)
+        status = response.status
+        if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
+            return response.body
+        cause = f"the {self._noun} responded with status {status}"
+        if HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST:
+            cause += ", and redirects are not followed"
+        raise _RequestError(cause)
 
     def _send_within_timeout(self, body: bytes | None) -> _Response:
         """A socket's timeout covers neither a name lookup nor a response that trickles in."""
@@ -196,6 +199,16 @@ class _SecretUrl:
             received = response.read(_RESPONSE_BYTES_MAX).strip() if is_read else b""
             retry_after = response.headers.get("Retry-After", "").strip()
             return _Response(response.status, retry_after, received)
+
+
+def _find_retry_delay_s(response: _Response) -> int | None:
+    """Return how soon a busy server wants the request again; None if that isn't soon enough."""
+    if response.status not in {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}:
+        return None
+    if not re.fullmatch(r"[0-9]{1,9}", response.retry_after):  # it may be absent, or a date
+        return None
+    delay_s = int(response.retry_after)
+    return delay_s if delay_s <= RETRY_AFTER_S_MAX else None
 
 
 def _parse_url(url: str, noun: str) -> SplitResult:

@@ -2,9 +2,12 @@
 
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
+
+_OUTAGE_LEAD_MS: Final = 120_000
+_OUTAGE_TAIL_MS: Final = 60_000
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -73,13 +76,15 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class Outage(msgspec.Struct, frozen=True, rename="camel"):
-    """The first and the last of a machine's consecutive looks that did not reach the cluster."""
+    """The first and the last of a machine's consecutive checks that did not reach the cluster."""
 
     machine: str
     from_ms: int
     until_ms: int
 
     def covers(self, at_ms: float) -> bool:
-        """Return whether the outage may have lasted at a time; looks are about a minute apart."""
-        margin_ms = 120_000
-        return self.from_ms - margin_ms <= at_ms <= self.until_ms + margin_ms // 2
+        """Return whether the outage may have lasted at a time; checks are about a minute apart.
+
+        If the checks from 10:00 to 10:05 have failed, that is so from 09:58 to 10:06.
+        """
+        return self.from_ms - _OUTAGE_LEAD_MS <= at_ms <= self.until_ms + _OUTAGE_TAIL_MS

@@ -1,7 +1,7 @@
-"""Decides what one look delivers and saves. The time is that of the cluster's response."""
+"""Decides what one check delivers and saves. The time is that of the cluster's response."""
 
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -12,7 +12,15 @@ from gorilla.cli.jobs.notifier.incidents import (
     list_reminded_incidents,
     update_alarms,
 )
-from gorilla.cli.jobs.notifier.messages import Message, Outage
+from gorilla.cli.jobs.notifier.messages import Message
+from gorilla.cli.jobs.notifier.progress import (
+    Progress,
+    RecentOutage,
+    StartingPoint,
+    UnsavedProgress,
+    add_outage,
+    choose_starting_point,
+)
 from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.cli.jobs.notifier.wording import (
     describe_changes,
@@ -23,72 +31,34 @@ from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.jobs import JobCountsBody
 
 SAVE_INTERVAL_S: Final = 600
-"""How often the checkpoint shows the cluster that somebody looks, even if nothing changes."""
+"""How often the checkpoint shows the cluster that somebody checks, even if nothing changes."""
 
 CRON_INTERVAL_S: Final = 60
 
 _RECENT_SAVE_FRACTION: Final = 0.75
 """A checkpoint younger than this part of an interval needs no renewal. The rest allows for jitter,
-so that a notifier's own save is never recent at its next look."""
+so that a notifier's own save is never recent at its next check."""
 
 _CLOCK_SKEW_MS_MAX: Final = 2_000
-_OUTAGES_MAX: Final = 6
-_MACHINE_CHARS_MAX: Final = 100
-"""With this limit, a checkpoint stays below the cluster's 4 KiB."""
 
 _START_OVER_NOTE: Final = (
     "The notifier's checkpoint was unreadable, or ahead of the cluster's clock. It starts over "
     "with the present problems, and may have missed others."
 )
 
-_Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
-
-
-class Progress(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
-    """A notifier's checkpoint. A notifier of 0.5.0 reads and saves only the first two fields.
-
-    Attributes:
-        since: Changes up to this time have been delivered; None before the first delivery.
-        reminded_at: When the present problems or warnings began, or were last repeated; None
-            without any.
-        problems: How many jobs had a problem, not just a warning; None if that is unknown.
-        alarms: The ids of a pager's open incidents.
-        outages: The latest outages that any machine has seen, which may explain later misses.
-
-    """
-
-    since: _Milliseconds | None = None
-    reminded_at: _Milliseconds | None = None
-    problems: int | None = None
-    alarms: tuple[str, ...] = ()
-    outages: tuple[Outage, ...] = ()
-
-
-class UnsavedProgress(msgspec.Struct, frozen=True):
-    """Progress that only this machine knows, because it could not replace the checkpoint."""
-
-    checkpoint: Any
-    progress: Progress
-
-
-class RecentOutage(msgspec.Struct, frozen=True):
-    """This machine's outage before a look. It has ages, because the machine's clock may be off."""
-
-    machine: str
-    began_ago_s: float
-    ended_ago_s: float
-
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """What a look has to do.
+    """What a check has to do.
 
     Attributes:
+        checkpoint: The plan holds only while the cluster has this checkpoint.
         progress: What to save after the messages are delivered; None if that isn't worth a hold.
-        is_urgent: Whether the look needs the lock, and can't just leave the saving to others.
+        is_urgent: Whether the check needs the lock, and can't just leave the saving to others.
         is_complete: Whether the messages have everything up to the present.
 
     """
 
+    checkpoint: object
     messages: Sequence[Message] = ()
     progress: Progress | None = None
     is_urgent: bool = False
@@ -108,73 +78,89 @@ class Planner(msgspec.Struct, frozen=True, kw_only=True):
         unsaved: UnsavedProgress | None = None,
         outage: RecentOutage | None = None,
     ) -> Plan:
-        saved, note = _decode_progress(checkpoint)
-        old = saved
-        if unsaved and _is_newer(unsaved, checkpoint, saved):
-            old, note = unsaved.progress, ""
-        body = self.fetch_changes(old.since)
-        # For a time in the future, the node reports all present problems as new.
-        if (ahead_ms := (old.since or 0) - body.until_ms) > _CLOCK_SKEW_MS_MAX:
-            old, note = Progress(alarms=old.alarms), _START_OVER_NOTE
-        elif ahead_ms > 0:
-            return Plan(is_complete=False)  # a new leader's clock is slightly behind
-        new = self._advance_progress(old, body, outage)
-        messages = self._describe_news(old, new, body, note)
-        if self._is_reminder_due(new, body.until_ms):
-            new = replace(new, reminded_at=body.until_ms)
-            messages += self._describe_present(new)
+        """Fetch the changes since the last delivery, and decide what to deliver and to save."""
+        start = choose_starting_point(checkpoint, unsaved)
+        body = self.fetch_changes(start.progress.since)
+
+        # For a time in the future, the node has reported all present problems as new.
+        ahead_ms = start.progress.since_ms - body.until_ms
+        if ahead_ms > _CLOCK_SKEW_MS_MAX:
+            start = start.start_over()
+        elif ahead_ms > 0:  # a new leader's clock is slightly behind; the next check is later
+            return Plan(checkpoint=checkpoint, is_complete=False)
+
+        new = self._advance_progress(start.progress, body, outage)
+        messages = self._list_news(start, new, body)
+        if self._is_reminder_due(new):
+            new = replace(new, reminded_at=new.since)
+            messages += self._list_reminders(new)
+
         # The machine that reports a miss may be another than the one that saw the outage.
-        has_news = bool(messages) or new.outages != old.outages
-        if not has_news and old is saved and self._is_saved_recently(saved, new):
-            return Plan()
-        is_urgent = has_news or self._is_stale(saved, body.until_ms)
-        # The node retains few failures: from an older time, a frequent job's would seem new.
-        is_due = is_urgent or body.problems or old is not saved
-        return Plan(messages=messages, progress=new if is_due else None, is_urgent=is_urgent)
+        has_new_outage = new.outages != start.progress.outages
+        if messages or has_new_outage:
+            return Plan(checkpoint=checkpoint, messages=messages, progress=new, is_urgent=True)
+        return self._plan_renewal(start, new, body)
+
+    # What is true now
 
     def _advance_progress(
         self, old: Progress, body: JobChangesBody, outage: RecentOutage | None
     ) -> Progress:
+        """Return the progress after the changes in ``body`` have been delivered."""
         now_ms = body.until_ms
+        # A new problem must page, even if the count was fetched just after its end.
         problems = max(self._count_problems(body), count_new_problems(body))
-        alarms = update_alarms(old.alarms, body, problems, old.since or 0)
+        outages = old.outages
+        if outage is not None:
+            outages = add_outage(outages, outage, now_ms)
         return Progress(
             since=now_ms,
-            reminded_at=(old.reminded_at or now_ms) if body.problems else None,
+            reminded_at=_find_reminder_base(old, body),
             problems=problems,
-            alarms=alarms,
-            outages=_add_outage(old.outages, outage, now_ms) if outage else old.outages,
+            alarms=update_alarms(old.alarms, body, problems, old.since_ms),
+            outages=outages,
         )
 
     def _count_problems(self, body: JobChangesBody) -> int:
         """Return how many jobs have more than a warning."""
-        if body.warnings is not msgspec.UNSET or not body.problems:
-            return body.problems - (body.warnings or 0)
+        if body.warnings is not msgspec.UNSET:
+            return body.problems - body.warnings
+        if not body.problems:
+            return 0
         # A node of 0.5.0 tells problems from warnings only in its list of jobs.
-        return min(body.problems, self.fetch_counts().problems or 0)
+        listed = self.fetch_counts().problems or 0
+        return min(body.problems, listed)
 
-    def _describe_news(
-        self, old: Progress, new: Progress, body: JobChangesBody, note: str
+    # What to deliver
+
+    def _list_news(
+        self, start: StartingPoint, new: Progress, body: JobChangesBody
     ) -> list[Message]:
-        # A problem or a warning can end without a change, as when its job is retired.
-        has_ended = (old.reminded_at and not body.problems) or (old.problems and not new.problems)
+        """Return the message about what has happened since ``start``, if anything has."""
+        old = start.progress
         if any(body.counts.values()):
             message = describe_changes(body, self.scope, new.outages)
-        elif note or has_ended:
+        elif start.is_starting_over or _has_ended_silently(old, new, body):
             message = describe_silent_end(body, self.scope, old.problems)
-        elif old.since is None and not self.fetch_counts().scheduled:
+        elif self._is_first_check_of_empty_scope(old):
             return [describe_empty_scope(self.scope)]
         else:
             return []
+        if start.is_starting_over:
+            message = replace(message, note=_START_OVER_NOTE)
         incidents = list_incidents(message.topic, old.alarms, new.alarms, body)
-        return [replace(message, note=note or message.note, incidents=incidents)]
+        return [replace(message, incidents=incidents)]
 
-    def _is_reminder_due(self, progress: Progress, now_ms: int) -> bool:
+    def _is_first_check_of_empty_scope(self, old: Progress) -> bool:
+        return old.since is None and not self.fetch_counts().scheduled
+
+    def _is_reminder_due(self, progress: Progress) -> bool:
         if self.remind_s is None or progress.reminded_at is None:
             return False
-        return now_ms - progress.reminded_at >= self.remind_s * 1_000
+        return progress.since_ms - progress.reminded_at >= self.remind_s * 1_000
 
-    def _describe_present(self, progress: Progress) -> list[Message]:
+    def _list_reminders(self, progress: Progress) -> list[Message]:
+        """Return the message that repeats all present problems and warnings, if any is left."""
         present = self.fetch_changes(None)
         if not present.changes:
             return []
@@ -183,34 +169,50 @@ class Planner(msgspec.Struct, frozen=True, kw_only=True):
         incidents = list_reminded_incidents(message.topic, progress.alarms)
         return [replace(message, event="reminder", title=title, incidents=incidents)]
 
+    # What to save without news
+
+    def _plan_renewal(self, start: StartingPoint, new: Progress, body: JobChangesBody) -> Plan:
+        """Decide whether a check without news takes the lock, only to renew the checkpoint."""
+        read_only = Plan(checkpoint=start.checkpoint)
+        renewal = Plan(checkpoint=start.checkpoint, progress=new)
+        if not start.is_unsaved and self._is_saved_recently(start.saved, new):
+            return read_only
+        if self._is_stale_by_next_check(start.saved, body.until_ms):
+            return replace(renewal, is_urgent=True)
+        if start.is_unsaved:  # other notifiers would repeat what this one has delivered
+            return renewal
+        # The node retains few failures. Asked at 10:09 what has changed since 10:00, it would no
+        # longer know that a job of every minute was failing at 10:00, and report it again.
+        if body.problems:
+            return renewal
+        return read_only
+
     def _is_saved_recently(self, saved: Progress, new: Progress) -> bool:
-        """Return whether another notifier has saved the same state within this interval."""
-        if saved.since is None or replace(new, since=saved.since) != saved:
+        """Return whether another notifier has saved the same state within this interval.
+
+        Under cron, a save at 10:00:01 is recent at 10:00:20, but not at 10:01:00.
+        """
+        if replace(new, since=saved.since) != saved:
             return False
-        age_s = ((new.since or 0) - saved.since) / 1_000
+        age_s = (new.since_ms - saved.since_ms) / 1_000
         return age_s < _RECENT_SAVE_FRACTION * min(self.interval_s, SAVE_INTERVAL_S)
 
-    def _is_stale(self, progress: Progress, now_ms: int) -> bool:
-        next_look_ms = now_ms + self.interval_s * 1_000
-        return next_look_ms - (progress.since or 0) >= SAVE_INTERVAL_S * 1_000
+    def _is_stale_by_next_check(self, saved: Progress, now_ms: int) -> bool:
+        """Under cron, a save at 10:00 is renewed at 10:09, because 10:10 might be too late."""
+        next_check_ms = now_ms + self.interval_s * 1_000
+        return next_check_ms - saved.since_ms >= SAVE_INTERVAL_S * 1_000
 
 
-def _decode_progress(checkpoint: object) -> tuple[Progress, str]:
-    """Return a checkpoint's progress, and a note if the checkpoint is unreadable."""
-    try:
-        return msgspec.convert({} if checkpoint is None else checkpoint, Progress), ""
-    except msgspec.ValidationError:
-        return Progress(), _START_OVER_NOTE
+def _find_reminder_base(old: Progress, body: JobChangesBody) -> int | None:
+    """Return the time from which ``--remind`` counts; None if there is nothing to remind of."""
+    if not body.problems:
+        return None
+    return old.reminded_at or body.until_ms
 
 
-def _is_newer(unsaved: UnsavedProgress, checkpoint: object, saved: Progress) -> bool:
-    return unsaved.checkpoint == checkpoint or (unsaved.progress.since or 0) > (saved.since or 0)
-
-
-def _add_outage(known: tuple[Outage, ...], recent: RecentOutage, now_ms: int) -> tuple[Outage, ...]:
-    """Add an outage, unless another machine or an earlier look has recorded it."""
-    from_ms, until_ms = (now_ms - int(s * 1_000) for s in (recent.began_ago_s, recent.ended_ago_s))
-    if any(one.covers(from_ms) and one.covers(until_ms) for one in known):
-        return known
-    outage = Outage(recent.machine[:_MACHINE_CHARS_MAX], from_ms, until_ms)
-    return (*known, outage)[-_OUTAGES_MAX:]
+def _has_ended_silently(old: Progress, new: Progress, body: JobChangesBody) -> bool:
+    """Return whether the last problem or the last warning is gone, as when its job is retired."""
+    had_problem_or_warning = bool(old.reminded_at)
+    if had_problem_or_warning and not body.problems:
+        return True
+    return bool(old.problems) and not new.problems

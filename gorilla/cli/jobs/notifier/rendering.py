@@ -1,7 +1,6 @@
 """Lays out a notifier's message as plain text, and as JSON with a text for chats."""
 
 from collections.abc import Callable, Iterator
-from itertools import product
 from typing import Final
 
 import msgspec
@@ -64,46 +63,53 @@ def render_json(message: Message) -> bytes:
 
 def _render(message: Message, style: _Style) -> str:
     """Return as much of a message as fits. No line begins with a user's text, except in quotes."""
-    texts = (_compose(message, style, *size) for size in _list_sizes(len(message.entries)))
-    fitting = (text for text in texts if len(text.encode()) < TEXT_BYTES_MAX)
-    return next(fitting, None) or _compose(message, style, 0, 0)
+    for detailed, named in _list_sizes(len(message.entries)):
+        text = _compose(message, style, detailed, named)
+        if len(text.encode()) < TEXT_BYTES_MAX:
+            return text
+    return _compose(message, style, detailed=0, named=0)
 
 
 def _list_sizes(entries: int) -> Iterator[tuple[int, int]]:
     """Yield how many entries get details, and how many are named, from the longest text on.
 
-    All details but the first give way, then names, and the first entry's details last.
+    All details but the first give way, then names, and the first entry's details last. For three
+    entries, that is (3, 3), (2, 3), (1, 3), (1, 2), (1, 1), (0, 3), (0, 2), (0, 1).
     """
     most = entries if entries <= _DETAILED_JOBS_MAX else 2
-    yield from ((detailed, entries) for detailed in range(most, 1, -1))
-    yield from product((1, 0), range(entries, 0, -1))
+    for detailed in range(most, 1, -1):
+        yield detailed, entries
+    for detailed in (1, 0):
+        for named in range(entries, 0, -1):
+            yield detailed, named
 
 
 def _compose(message: Message, style: _Style, detailed: int, named: int) -> str:
+    """Return a text with details of the first entries, headlines up to ``named``, and a count."""
     lines = [style.escape(render_subject(message)), *style.clean(*message.note.split("\n"))]
-    total = sum(message.counts.values())
+    changed_jobs = sum(message.counts.values())
     for entry in message.entries[:detailed]:
-        if entry.jobs < total:
+        if entry.jobs < changed_jobs:  # otherwise its headline is the subject
             lines += ["", *style.clean(f"• {entry.headline}")]
         lines += _render_details(entry, style)
     rest = style.clean(*(f"• {entry.headline}" for entry in message.entries[detailed:named]))
-    unnamed = total - sum(one.jobs for one in message.entries[:named])
+    unnamed = changed_jobs - sum(entry.jobs for entry in message.entries[:named])
     if unnamed > 0:
         rest.append(f"… and {unnamed:,} more")
-    return "\n".join([*lines, "", *rest, message.url] if rest else lines)
+    if rest:
+        lines += ["", *rest, message.url]
+    return "\n".join(lines)
 
 
 def _render_details(entry: Entry, style: _Style) -> list[str]:
-    output = style.clean(*entry.output.splitlines())[-_OUTPUT_LINES_MAX:]
+    lines = style.clean(*entry.facts, chars_max=_SENTENCES_CHARS_MAX)
+    if output := style.clean(*entry.output.splitlines()):
+        lines += style.quote(output[-_OUTPUT_LINES_MAX:])
+    lines += style.clean(*entry.closing, chars_max=_SENTENCES_CHARS_MAX)
     # A command that was shortened or escaped would do something else; the link leads to it.
-    is_command_intact = style.clean(entry.command) == [entry.command]
-    return [
-        *style.clean(*entry.facts, chars_max=_SENTENCES_CHARS_MAX),
-        *(style.quote(output) if output else []),
-        *style.clean(*entry.closing, chars_max=_SENTENCES_CHARS_MAX),
-        *(style.show_command(entry.command) if is_command_intact else []),
-        entry.url,
-    ]
+    if style.clean(entry.command) == [entry.command]:
+        lines += style.show_command(entry.command)
+    return [*lines, entry.url]
 
 
 def _fit_line(text: str, chars_max: int = _LINE_CHARS_MAX) -> str:

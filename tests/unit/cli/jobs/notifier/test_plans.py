@@ -1,225 +1,225 @@
-"""What a notifier makes of a node's responses: its words, its incidents and its checkpoint."""
+"""When a check sends a message, and when it takes the lock to save its progress."""
 
-import json
-import random
-from types import SimpleNamespace
-
-import msgspec
 import pytest
 from msgspec import UNSET
-from msgspec.structs import replace
 
-from gorilla.cli.jobs.notifier.incidents import OPEN_ALARMS_MAX
-from gorilla.cli.jobs.notifier.plans import Planner, Progress, RecentOutage, UnsavedProgress
-from gorilla.cli.jobs.notifier.rendering import render_json, render_text
-from gorilla.cli.jobs.notifier.scope import Scope
-from gorilla.domain.limits import CHECKPOINT_BYTES_MAX
-from gorilla.wire.job_changes import JobChangeBody, JobChangesBody
-from gorilla.wire.jobs import JobBody, JobFindingBody, JobRunBody
+from gorilla.cli.jobs.notifier.progress import Progress, RecentOutage, UnsavedProgress
+from tests.support.cli.notifier import START_MS, ScriptedNotifier, change
 
-START_MS = 1_800_000_000_000
+FAILURE = change("db/a", "failed")
+OUTAGE = RecentOutage("web-2", began_ago_s=300, ended_ago_s=60)
 
 
-def change(job, kind, run=UNSET, **finding):
-    """Return a change; without fields of a finding, as a node of 0.5.0 sends it."""
-    is_problem = kind in {"failed", "missed", "overrun"}
-    body = JobBody(
-        resource=job,
-        state="ok",
-        overrun=False,
-        problem=is_problem,
-        schedules=(),
-        runs=(),
-        waiting=0,
-    )
-    words = {"kind": kind, "cause": kind, "title": kind, "why": "Because."}
-    found = JobFindingBody(**words | finding) if finding else UNSET
-    return JobChangeBody(kind=kind, job=body, run=run, finding=found)
+@pytest.fixture
+def healthy():
+    site = ScriptedNotifier()
+    site.check()
+    return site
 
 
-class ScriptedNotifier:
-    """A notifier whose node responds as it is told, and a pager that gets the incidents."""
-
-    def __init__(self, *, is_old_node=False):
-        self.is_old_node, self.now_ms = is_old_node, START_MS
-        self.checkpoint, self.open, self.asked_since = None, {}, None
-
-    def look(self, *changes, problems=0, warnings=0, remind_s=None, **more):
-        self.now_ms += 600_000
-        kinds = [one.kind for one in changes]
-        body = JobChangesBody(
-            changes=changes,
-            counts={kind: kinds.count(kind) for kind in kinds},
-            problems=problems + warnings,
-            warnings=UNSET if self.is_old_node else warnings,
-            until="",
-            until_ms=self.now_ms,
-        )
-
-        def fetch_changes(since_ms):
-            self.asked_since = since_ms
-            return body
-
-        plan = Planner(
-            scope=Scope("db/", "https://locks.example"),
-            fetch_changes=fetch_changes,
-            fetch_counts=lambda: SimpleNamespace(scheduled=3, problems=problems),
-            remind_s=remind_s,
-        ).plan_check(self.checkpoint, **more)
-        self.checkpoint = json.loads(msgspec.json.encode(plan.progress))
-        for incident in (one for message in plan.messages for one in message.incidents):
-            if incident.action == "trigger":
-                self.open.setdefault(incident.key, incident.severity)
-            else:
-                self.open.pop(incident.key, None)
-        return plan.messages
-
-    @property
-    def severities(self):
-        return list(self.open.values())
+@pytest.fixture
+def broken():
+    """A site whose only problem has just been reported."""
+    site = ScriptedNotifier()
+    site.check(FAILURE, problems=1)
+    return site
 
 
-@pytest.mark.parametrize("is_old_node", [False, True])
-def test_a_warning_swallows_no_alarm_and_keeps_none_open(is_old_node):
-    site = ScriptedNotifier(is_old_node=is_old_node)
-    site.look(change("db/a", "lostStandby"), warnings=1)
-    site.look(change("db/b", "failed"), change("db/c", "missed"), problems=2, warnings=1)
-    assert site.severities == ["warning", "error"]
+def name_saving(site):
+    if site.plan.progress is None:
+        return "not saved"
+    return "urgent" if site.plan.is_urgent else "if the lock is free"
 
-    [retired] = site.look(warnings=1)
-    assert (retired.title, retired.ok) == ("Jobs below db/: no problems any more", False)
-    assert site.severities == ["warning"]
 
-    [expired] = site.look()
-    assert (expired.title, expired.ok) == ("Jobs below db/: a warning is no longer shown", True)
-    assert "no recovery" in expired.note
-    assert (site.severities, site.look()) == ([], [])
+# Where a check continues
+
+
+@pytest.mark.parametrize(("saved_ms", "since_ms"), [(1, 5), (3, 5), (7, 7)])
+def test_a_check_continues_from_the_later_of_the_checkpoint_and_unsaved_progress(
+    saved_ms, since_ms
+):
+    site = ScriptedNotifier()
+    site.checkpoint = {"since": saved_ms}
+
+    site.check(unsaved=UnsavedProgress({"since": 1}, Progress(since=5)))
+
+    assert site.asked_since == since_ms
+
+
+@pytest.mark.parametrize("checkpoint", ["text", {"since": START_MS * 2}])
+def test_a_machine_that_cannot_replace_an_unusable_checkpoint_starts_over_only_once(checkpoint):
+    site = ScriptedNotifier()
+    site.checkpoint = checkpoint
+
+    assert site.check(unsaved=UnsavedProgress(checkpoint, Progress(since=START_MS))) == []
+    assert site.asked_since == START_MS
+
+
+@pytest.mark.parametrize("checkpoint", ["text", {"since": START_MS * 2}])
+def test_starting_over_is_reported_even_if_all_jobs_are_well(checkpoint):
+    site = ScriptedNotifier()
+    site.checkpoint = checkpoint
+
+    [message] = site.check()
+
+    assert "It starts over" in message.note
+    assert site.check() == []
+
+
+def test_starting_over_still_closes_the_open_incidents(broken):
+    broken.check(after_s=-3_600)
+
+    assert broken.open == {}
+
+
+def test_a_leader_whose_clock_is_slightly_behind_repeats_no_problem(broken):
+    assert broken.check(FAILURE, problems=1, after_s=-2) == []
+    assert (name_saving(broken), broken.plan.is_complete) == ("not saved", False)
+
+
+# Messages without a change
+
+
+def test_only_the_first_check_reports_that_there_is_no_job():
+    site = ScriptedNotifier()
+    site.counts["scheduled"] = 0
+
+    assert [message.event for message in site.check()] == ["noJobs"]
+    assert site.check() == []
+
+
+def test_a_first_check_of_healthy_jobs_is_silent_but_shows_the_cluster_that_they_are_watched():
+    site = ScriptedNotifier()
+
+    assert (site.check(), name_saving(site)) == ([], "urgent")
+
+
+def test_a_problem_or_a_warning_that_merely_lasts_is_no_news(broken):
+    assert broken.check(problems=1) == []
+    broken.check(change("db/a", "recovered"), warnings=1)
+    assert broken.check(warnings=1) == []
 
 
 def test_after_a_checkpoint_of_0_5_0_an_end_is_not_called_a_recovery():
     site = ScriptedNotifier()
     site.checkpoint = {"since": START_MS, "remindedAt": START_MS}
 
-    [message] = site.look()
+    [message] = site.check()
 
     assert (message.title, message.ok) == ("Jobs below db/: nothing to report", True)
     assert site.checkpoint["since"] == site.now_ms
 
 
-def test_a_reminder_reopens_an_incident_that_the_recovery_closes():
-    site = ScriptedNotifier()
-    site.look(change("db/a", "failed"), problems=1)
-    site.open.clear()
-    reminder = site.look(change("db/b", "lostStandby"), problems=1, remind_s=60)[-1]
-    assert (reminder.event, "error" in site.severities) == ("reminder", True)
-
-    site.look(change("db/a", "recovered"))
-
-    assert site.severities == []
+# Reminders
 
 
-def test_the_checkpoint_and_the_open_incidents_are_bounded():
-    site = ScriptedNotifier()
-    for number in range(30):
-        outage = RecentOutage("🦍" * 255, 60, 0)
-        site.look(change(f"db/{number}", "failed"), problems=number + 1, outage=outage)
+def test_reminders_count_from_the_first_problem_and_then_from_the_last_reminder(broken):
+    def check(after_s):
+        messages = broken.check(FAILURE, problems=1, after_s=after_s, remind_s=3_600)
+        return [message.event for message in messages].count("reminder")
 
-    assert len(site.open) == OPEN_ALARMS_MAX
-    assert len(msgspec.json.encode(site.checkpoint)) < CHECKPOINT_BYTES_MAX
+    assert [check(3_599), check(1), check(3_599), check(1)] == [0, 1, 0, 1]
 
 
-@pytest.mark.parametrize("is_old_node", [False, True])
-@pytest.mark.parametrize("seed", range(5))
-def test_each_problem_pages_and_some_alarm_is_open_exactly_while_one_lasts(seed, is_old_node):
-    site, draw, broken, warnings = (
-        ScriptedNotifier(is_old_node=is_old_node),
-        random.Random(seed),
-        set(),
-        0,
-    )
-    for step in range(300):
-        is_storm = step % 60 < 25
-        names = [f"db/{number}" for number in range(15)] if is_storm else sorted(broken)
-        jobs = draw.sample(names, min(len(names), draw.choice([0, *[1] * 12, 2])))
-        kind = draw.choice(["failed", "missed"] if is_storm else [*["recovered"] * 20, "retired"])
-        broken = broken.union(jobs) if is_storm else broken.difference(jobs)
-        changes = [change(job, kind) for job in jobs if kind != "retired"]
-        if draw.random() < 0.1 and (warnings := 1 - warnings):
-            changes.append(change("db/w", "lostStandby"))
-        before = set(site.open)
-
-        site.look(*changes, problems=len(broken), warnings=warnings)
-
-        opened = [site.open[key] for key in site.open.keys() - before]
-        assert ("error" in opened) == bool(is_storm and jobs)
-        assert ("error" in site.severities, bool(site.open)) == (
-            bool(broken),
-            bool(broken or warnings),
-        )
+def test_healthy_jobs_get_no_reminder(healthy):
+    assert healthy.check(after_s=7_200, remind_s=3_600) == []
 
 
-def test_a_warning_about_an_unstable_job_does_not_end_its_alarm():
-    site, warning = ScriptedNotifier(), change("db/a", "lostStandby")
-    unstable = change("db/a", "failed", cause="unstable")
-    site.look(unstable, problems=1)
-
-    site.look(replace(warning, job=replace(warning.job, findings=(unstable.finding,))), problems=1)
-
-    assert site.severities == ["error", "warning"]
+def test_a_problem_that_ends_between_two_requests_gets_no_empty_reminder(broken):
+    assert broken.check(problems=1, after_s=7_200, remind_s=3_600) == []
 
 
-@pytest.mark.parametrize(("saved_ms", "since_ms"), [(1, 5), (3, 5), (7, 7)])
-def test_a_look_continues_from_the_later_of_the_checkpoint_and_unsaved_progress(saved_ms, since_ms):
-    site = ScriptedNotifier()
-    site.checkpoint = {"since": saved_ms}
-
-    site.look(unsaved=UnsavedProgress({"since": 1}, Progress(since=5)))
-
-    assert site.asked_since == since_ms
+# Nodes of 0.5.0, which count problems and warnings together
 
 
-def test_the_changes_about_one_machine_make_one_entry_and_the_title():
-    site = ScriptedNotifier()
-    gone = [change(f"db/{name}", "lostStandby", machines=("web-2",)) for name in "abc"]
-    back = [change(f"db/{name}", "recovered", machines=("web-2",)) for name in "abc"]
-    last = change("db/e", "lostStandby", machines=("web-2",), why="No standby is left.")
+def test_an_old_node_is_asked_for_its_counts_only_if_something_is_wrong():
+    site = ScriptedNotifier(is_old_node=True)
+    site.checkpoint = {"since": START_MS}
 
-    [alone] = site.look(*gone, last, warnings=4)
-    [mixed] = site.look(change("db/d", "failed"), *back, problems=1)
+    site.check()
 
-    assert render_text(alone).splitlines()[:3] == [
-        "[Gorilla] web-2 no longer starts 4 jobs",
-        "For db/a, db/b, db/c: Because.",
-        "For db/e: No standby is left.",
-    ]
-    assert "\n$ gorilla job dismiss web-2 --prefix db/ --reason WHY\n" in render_text(alone)
-    assert len(alone.changes) == 4
-    assert [line for line in render_text(mixed).splitlines() if line[:1] in {"•", "…"}] == [
-        "• db/d failed",
-        "• web-2 starts 3 jobs again",
-    ]
+    assert site.count_requests == 0
 
 
-def test_a_change_from_a_node_of_0_5_0_has_the_machine_of_its_owner_and_no_cause():
-    run = JobRunBody(outcome="failed", label="x", owner="root@web-1:7", exit_code=3, at="", at_ms=1)
+def test_a_new_node_is_not_asked_for_its_counts(broken):
+    assert broken.count_requests == 0
 
-    [message] = ScriptedNotifier(is_old_node=True).look(change("db/a", "failed", run), problems=1)
 
-    [facts] = json.loads(render_json(message))["changes"]
-    assert (facts["machine"], facts["cause"], facts["remedy"]) == ("web-1", None, None)
-    assert "\nWhy: The run failed with exit code 3.\n" in render_text(message)
+@pytest.mark.parametrize("listed", [0, UNSET])
+def test_a_new_problem_pages_even_if_the_counts_of_an_old_node_lack_it(listed):
+    site = ScriptedNotifier(is_old_node=True)
+    site.counts["problems"] = listed
+
+    site.check(FAILURE, problems=1)
+
+    assert site.severities == ["error"]
+
+
+# Saving
+
+
+def test_a_message_is_urgent_even_just_after_a_save(healthy):
+    healthy.check(change("db/a", "repaired"), after_s=1)
+
+    assert name_saving(healthy) == "urgent"
+
+
+@pytest.mark.parametrize(("after_s", "saving"), [(539, "not saved"), (540, "urgent")])
+def test_healthy_jobs_are_saved_one_check_before_ten_minutes_are_over(healthy, after_s, saving):
+    healthy.check(after_s=after_s)
+
+    assert name_saving(healthy) == saving
+
+
+@pytest.mark.parametrize(("after_s", "saving"), [(44, "not saved"), (45, "if the lock is free")])
+def test_a_lasting_problem_is_saved_once_in_each_interval(broken, after_s, saving):
+    broken.check(problems=1, after_s=after_s)
+
+    assert name_saving(broken) == saving
+
+
+def test_a_changed_number_of_problems_is_saved_even_just_after_a_save(broken):
+    broken.check(problems=2, after_s=1)
+
+    assert broken.checkpoint["problems"] == 2
+
+
+@pytest.mark.parametrize(("after_s", "saving"), [(5, "not saved"), (3_600, "urgent")])
+def test_of_several_hourly_notifiers_only_the_first_saves(after_s, saving):
+    site = ScriptedNotifier(interval_s=3_600)
+    site.check()
+
+    site.check(after_s=after_s)
+
+    assert name_saving(site) == saving
+
+
+def test_progress_that_only_this_machine_knows_is_saved_even_just_after_a_save(healthy):
+    unsaved = UnsavedProgress(healthy.checkpoint, Progress(since=healthy.now_ms + 1, problems=0))
+
+    healthy.check(after_s=1, unsaved=unsaved)
+
+    assert name_saving(healthy) == "if the lock is free"
+
+
+# Outages
+
+
+def test_an_outage_is_saved_at_once_for_the_machine_that_will_report_the_miss(healthy):
+    assert healthy.check(after_s=1, outage=OUTAGE) == []
+    assert name_saving(healthy) == "urgent"
 
 
 @pytest.mark.parametrize(
-    ("name", "in_text", "in_chat"),
-    [("db/a", True, True), ("'db/`;id;`'", True, False), ("a" * 400, False, False)],
+    ("began_ago_s", "ended_ago_s", "recorded"),
+    [(310, 50, 1), (900, 60, 2), (300, -60, 2)],
+    ids=["the same time", "began earlier", "ended later"],
 )
-def test_a_command_is_shown_exactly_or_not_at_all(name, in_text, in_chat):
-    command = f"gorilla job show {name}"
+def test_another_machines_outage_is_recorded_only_if_it_adds_time(
+    healthy, began_ago_s, ended_ago_s, recorded
+):
+    healthy.check(outage=OUTAGE)
 
-    [message] = ScriptedNotifier().look(change("db/a", "failed", command=command), problems=1)
+    healthy.check(after_s=0, outage=RecentOutage("web-3", began_ago_s, ended_ago_s))
 
-    fields = json.loads(render_json(message))
-    assert ("gorilla job show" in render_text(message)) == in_text
-    assert ("gorilla job show" in fields["text"]) == in_chat
-    assert fields["changes"][0]["command"] == command
+    assert len(healthy.checkpoint["outages"]) == recorded
