@@ -133,7 +133,7 @@ class FakeProbe:
         self.asked: list[str] = []
         self._answers = list(answers)
         self._by_url = {f"http://{address(name)}": one for name, one in by_name.items()}
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._is_over = threading.Event()
 
     def only(self, *names: str) -> "FakeProbe":
@@ -142,7 +142,7 @@ class FakeProbe:
         return self
 
     def fetch_view(self, url: str, timeout_s: float) -> ClusterViewSample:
-        with self._guard:
+        with self._mutex:
             self.asked.append(url)
             found = self._by_url.get(url, NotSent("connection refused"))
             if url == "http://balancer:4000":

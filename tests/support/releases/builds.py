@@ -100,6 +100,14 @@ def unpacked(version: str, shared: Path) -> Path:
     return place
 
 
+def is_in_history(version: str) -> bool:
+    """Return whether git is installed, and this clone has the commit of a release."""
+    if not (git := programs.find("git")):
+        return False
+    command = [git, "cat-file", "-e", RELEASES[version].commit]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 0
+
+
 def _archive(version: str) -> bytes:
     if git := programs.find("git"):
         command = [git, "archive", RELEASES[version].commit, "gorilla", "migrations"]

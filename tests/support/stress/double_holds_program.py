@@ -36,18 +36,18 @@ class HoldLog:
 
     def __init__(self, path: Path) -> None:
         self._file = path.open("a")
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self.ends: Counter[str] = Counter()
 
     def tell(self, actor: str, span: "Span", end: str) -> None:
         row = {"actor": actor, "numbers": span.numbers, "from": span.from_s, "to": span.to_s}
-        with self._guard:
+        with self._mutex:
             self.ends[end] += 1
             self._file.write(json.dumps(row) + "\n")
             self._file.flush()
 
     def count(self, what: str) -> None:
-        with self._guard:
+        with self._mutex:
             self.ends[what] += 1
 
 

@@ -40,7 +40,7 @@ class Blocks:
 
     def __init__(self, ends: Counter[str]) -> None:
         self._ends = ends
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._held: dict[Any, float] = {}
         self._robbed_s = 0.0
 
@@ -55,7 +55,7 @@ class Blocks:
 
     @contextlib.contextmanager
     def certain(self, held: Any, asked_s: float) -> Iterator[None]:
-        with self._guard:
+        with self._mutex:
             others = [
                 one
                 for one, since_s in self._held.items()
@@ -66,7 +66,7 @@ class Blocks:
         try:
             yield
         finally:
-            with self._guard:
+            with self._mutex:
                 del self._held[held]
 
 

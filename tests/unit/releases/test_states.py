@@ -35,7 +35,7 @@ from gorilla.domain.state import snapshot_format
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, ClusterVersionError
 from tests.support.domain.builders import Caller, acquire, raising, release, reloaded
-from tests.support.releases.builds import NEWEST, RELEASES, released_build
+from tests.support.releases.builds import NEWEST, RELEASES, is_in_history, released_build
 from tests.support.releases.differences import (
     APPLY_AS_BEFORE,
     LEVEL_OF_NEW_COMMAND,
@@ -79,10 +79,9 @@ def find_replay_difference(version: str, temporary: pytest.TempPathFactory) -> D
         if (at_end := compare_snapshot(snapshot_of(table), snapshot)) is None:
             assert (table.cluster_version, table.chain) == (RELEASES[version].level, chain)
             continue
-        try:
-            release = released_build(version, temporary)
-        except (pytest.skip.Exception, pytest.fail.Exception):
+        if not is_in_history(version):
             return at_end.within(f"the end of log {number} (the git history would show the entry)")
+        release = released_build(version, temporary)
         first = compare_replay(release, released.bounds, entries) or at_end
         return first.within(f"log {number} of {version}")
     return None
