@@ -11,7 +11,7 @@ from typing_extensions import override
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.invocation import CliState
 from gorilla.cli.options import SEARCH_PREFIX_TYPE, LeafCommand, make_lock_completer, option
-from gorilla.client.errors import GorillaError, NotFound
+from gorilla.client.errors import Forbidden, GorillaError, NotFound
 
 _PAGE_SIZE: Final = 1_000
 _COMPARED_NAMES_MAX: Final = 10_000
@@ -52,7 +52,7 @@ class JobCommand(LeafCommand):
     def invoke(self, ctx: click.Context) -> object:
         try:
             return super().invoke(ctx)
-        except NotFound as error:
+        except (NotFound, Forbidden) as error:  # without its prefix, a name is outside the rights
             name = ctx.params["resource"]
             known = fetch_all_job_names(ctx.ensure_object(CliState)) if name else []
             if suggestion := suggest_job_names(name or "", known):

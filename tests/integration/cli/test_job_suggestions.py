@@ -1,9 +1,14 @@
 """The job commands suggest the name that was meant."""
 
+import asyncio
+
 import pytest
 
 from gorilla.cli.failures import ExitCode
 from gorilla.client import Client
+from gorilla.domain.access import Right
+from tests.support.api.access import grant, guarded_api
+from tests.support.cli.shell import Shell
 
 DUMP = "cron/pg-dump-0d0186"
 
@@ -42,3 +47,20 @@ def test_an_unknown_schedule_of_a_known_job_gets_no_suggestion(shell):
     result = shell("job", "retire", DUMP, "--schedule", "@daily", "--yes", "--reason", "why")
 
     assert (result.code, "Did you mean" in result.err) == (ExitCode.NOT_FOUND, False)
+
+
+async def test_a_name_outside_the_tokens_prefix_gets_suggestions_from_its_own_jobs_only():
+    def register(token, name):
+        with Client(api.api.base_url, token=token) as client:
+            client.jobs.register(name, "@yearly", owner="cron")
+
+    async with guarded_api() as api:
+        own = await api.allow("cron", grant(Right.LOCK, prefixes=("cron/",)))
+        other = await api.allow("db", grant(Right.LOCK, prefixes=("db/",)))
+        await asyncio.to_thread(register, own, DUMP)
+        await asyncio.to_thread(register, other, "db/pg-dump")
+        show = ("job", "show", "pg-dump", f"--token={own}")
+        result = await asyncio.to_thread(Shell(api.api.base_url), *show)
+
+    assert result.code == ExitCode.DENIED
+    assert result.sentence.endswith(f"Did you mean {DUMP}?")
