@@ -149,7 +149,7 @@ def _format_schedule(body: JobBody, schedule: ScheduleBody) -> NameValueList:
             ("attempts", f"{schedule.attempts} for each due time" if schedule.attempts else None),
             ("next due", f"{format_timestamp(schedule.next_due_at)} UTC"),
             ("machines", "; ".join(map(describe_machine, schedule.machines or ())) or None),
-            ("started by", None if _is_only_registered(schedule) else schedule.started_by),
+            ("last start", _describe_last_start(schedule)),
         ]
     )
 
@@ -159,8 +159,12 @@ def _describe_ending(ended: EndedScheduleBody) -> str:
     return join_nonempty([text, ended.reason or ""], ": ")
 
 
-def _is_only_registered(schedule: ScheduleBody) -> bool:
-    return {machine.state for machine in schedule.machines or ()} == {"registered"}
+def _describe_last_start(schedule: ScheduleBody) -> str | None:
+    """Name the owner of the latest start, which is often a standby that had nothing to do."""
+    is_only_registered = {machine.state for machine in schedule.machines or ()} == {"registered"}
+    if is_only_registered:
+        return None
+    return f"by {schedule.started_by}, whether it ran or was skipped"
 
 
 def describe_machine(machine: ScheduleMachineBody) -> str:

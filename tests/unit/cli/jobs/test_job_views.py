@@ -61,6 +61,17 @@ async def test_stuck_run_has_one_name_in_every_view_and_no_catch_up_command(is_a
 
 
 @on_virtual_time
+async def test_skipped_start_of_a_standby_is_not_shown_as_if_that_had_run_the_job():
+    site = JobMachines(HOURLY)
+    await site.cron(at(3), "web-2", owner="root@web-2:7")
+    await site.cron(at(3, 1), "web-1", owner="root@web-1:7")
+
+    shown = show(await read_job(site))
+
+    assert re.search("last start +by root@web-1:7, whether it ran or was skipped", shown)
+
+
+@on_virtual_time
 async def test_job_shows_its_description_and_the_machines_of_schedules_and_runs():
     site = JobMachines(HOURLY)
     site.description, site.is_crontab = "Copy the \u202eorders", True
