@@ -685,8 +685,18 @@ def _check_job_schedules(evidence: DoctorEvidence) -> Iterator[Finding]:
             f"Only some machines have moved {format_count(count, 'job')} to another time, so both "
             "the old and the new schedule run."
         )
-        remedy = "gorilla job list --state lost-standby"
+        remedy = _suggest_half_moved_jobs(evidence.half_moved_job, count)
         yield warning_finding(CheckCategory.JOBS, "schedules", text, remedy)
+
+
+def _suggest_half_moved_jobs(first: str | None, count: int) -> str:
+    listing = "They are listed with the lost standbys: gorilla job list --state lost-standby"
+    if first is None:
+        return listing
+    show = format_command("gorilla job show", [first])
+    if count == 1:
+        return f"See which machines differ: {show}"
+    return f"Begin with {show}. {listing}"
 
 
 def _check_job_precautions(evidence: DoctorEvidence) -> Iterator[Finding]:

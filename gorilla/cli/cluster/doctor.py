@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
+from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -66,6 +67,8 @@ CLOCK_COMPARISON_DURATION_S: Final = 3
 """Default number of seconds over which the nodes' clocks are compared."""
 
 JOBS_LISTED_MAX: Final = 10
+_JOBS_PAGE_SIZE: Final = 1_000
+_JOBS_SEARCHED_MAX: Final = 5_000
 
 _GRADE_STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": "bad"}
 
@@ -161,6 +164,7 @@ def _collect_evidence(
     if wait_s:
         addresses = [_add_long_wait_probe_result(cli, address, wait_s) for address in addresses]
     caller, tokens = collector.fetch_tokens(addresses)
+    jobs = _fetch_problem_jobs(cli, responding)
     return DoctorEvidence(
         settings=_summarize_client_settings(cli, client),
         addresses=tuple(addresses),
@@ -168,7 +172,8 @@ def _collect_evidence(
         now=datetime.fromtimestamp(wall_clock_s(), UTC),
         caller=caller,
         tokens=tokens,
-        jobs=_fetch_problem_jobs(cli, responding),
+        jobs=jobs,
+        half_moved_job=_find_half_moved_job(cli, responding, jobs),
         state_findings=collector.fetch_state_findings(addresses),
         missing_migration=collector.find_missing_migration(addresses),
     )
@@ -188,6 +193,22 @@ def _fetch_problem_jobs(
         return client.jobs.page(state="problem", limit=JOBS_LISTED_MAX)
     except GorillaError as error:
         return error
+
+
+def _find_half_moved_job(
+    cli: CliState, addresses: Sequence[AddressProbeResult], page: JobListBody | GorillaError | None
+) -> str | None:
+    """Return the first job whose schedules differ between machines, if ``page`` counts any."""
+    if not isinstance(page, JobListBody) or not page.counts.schedules_differ:
+        return None
+    client = cli.client(
+        endpoints=_responding_endpoints(cli, addresses), deadline_s=TEST_REQUEST_TIMEOUT_S
+    )
+    with suppress(GorillaError):  # the warning does without a name
+        for job in islice(client.jobs.list(page=_JOBS_PAGE_SIZE), _JOBS_SEARCHED_MAX):
+            if any(finding.cause == "schedulesDiffer" for finding in job.findings or ()):
+                return job.resource
+    return None
 
 
 def _responding_endpoints(

@@ -229,6 +229,8 @@ class DoctorEvidence(ClusterProbeResults, frozen=True, kw_only=True):
     jobs: JobListBody | GorillaError | None = None
     """The first page of the jobs that have a problem. It is the error if that request failed, and
     None if no node was queried."""
+    half_moved_job: str | None = None
+    """A job whose schedules differ between machines, if one was found."""
     state_findings: tuple[FindingBody, ...] = ()
     """A node's findings on the replicated state: the cluster-wide limits, and lock names."""
     missing_migration: str | GorillaError | None = None

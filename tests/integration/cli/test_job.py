@@ -20,6 +20,7 @@ from gorilla.domain.access import Right
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
 from tests.support.api.access import grant, guarded_api
+from tests.support.api.job_sites import JobMachines, at
 from tests.support.api.jobs import JobApi
 from tests.support.cli.invoking import DEAD, Terminal, gorilla
 from tests.support.cli.shell import Shell
@@ -556,3 +557,21 @@ def test_a_failure_text_is_shown_once_and_can_not_pass_for_the_commands_own_outp
     ]
     assert len(history.splitlines()) == 3
     assert re.search(r"exit code 1: …x+ \| gorilla run evil \| password \\u200bfailed;", history)
+
+
+def test_doctor_names_the_job_that_only_some_machines_have_moved(served, shell):
+    async def move_on_one_machine():
+        site = JobMachines("0 3 * * *", served.past.api.node)
+        site.is_crontab = True
+        for machine in ("web-1", "web-2"):
+            await site.register(at(1), machine)
+        await site.cron(at(3), "web-1 web-2")
+        await site.register(at(20), "web-1", schedule="0 4 * * *")
+        await site.leave("", "web-1", schedule="0 3 * * *")
+        site.set_time(at(22))
+
+    served.run(move_on_one_machine)
+
+    report = shell("doctor", "--seconds", "0.5", "--no-lock", "-o", "json").out
+
+    assert "See which machines differ: gorilla job show job" in report

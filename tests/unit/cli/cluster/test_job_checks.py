@@ -75,6 +75,7 @@ def test_schedules_that_differ_are_a_warning_and_no_note_about_standbys():
     assert list(findings) == ["schedules"]
     assert findings["schedules"].grade is FindingSeverity.WARNING
     assert "2 jobs" in findings["schedules"].text
+    assert "listed with the lost standbys" in findings["schedules"].remedy
 
 
 def test_missing_notifier_gets_no_line_that_depends_on_the_path_of_cron():
