@@ -110,7 +110,9 @@ class NodeInstaller:
         path = read_data_directory(settings, self._node, self._machine.state)
         return DataDirectory(path, self._machine)
 
-    def _guard(self, check: Callable[[], object], advice: str = "To go on anyway") -> None:
+    def _require_unless_forced(
+        self, check: Callable[[], object], advice: str = "To go on anyway"
+    ) -> None:
         """Refuse unless the check passes within an election, or the operator forces it."""
         options = self._options
         try:
@@ -141,7 +143,7 @@ class NodeInstaller:
                 or not files.changed.keys() <= CERTIFICATE_FILES
                 or data.drop_in() != read_if_present(self._drop_in)
             )
-            self._guard(self._check_manual_environment_is_unused)
+            self._require_unless_forced(self._check_manual_environment_is_unused)
             if is_running:
                 self._check_cluster(files, release, stage, is_stopping=needs_start)
         with uninterrupted():
@@ -226,9 +228,11 @@ class NodeInstaller:
         if release != self._releases.current:
             self._check_cluster_version(present, release)
         if files.changed.keys() & {"ca.pem", "node.pem"}:
-            self._guard(lambda: checks.check_trust(present, future))
+            self._require_unless_forced(lambda: checks.check_trust(present, future))
         if is_stopping:
-            self._guard(lambda: checks.check_majority(present, present.others | future.others))
+            self._require_unless_forced(
+                lambda: checks.check_majority(present, present.others | future.others)
+            )
 
     def _check_cluster_version(self, present: Cluster, release: Path) -> None:
         """Refuse a release that the upgrade was finalised past, even with ``--force``."""
@@ -246,7 +250,7 @@ class NodeInstaller:
                     "not changed"
                 )
 
-        self._guard(check, "If the upgrade was not finalised")
+        self._require_unless_forced(check, "If the upgrade was not finalised")
 
     def _restart(self, files: ConfigFiles, release: Path, data: DataDirectory) -> None:
         self._restart_pending.touch()
@@ -310,10 +314,12 @@ class NodeInstaller:
             data.require_cluster(secrets)
         if _is_running():
             cluster = Cluster(self._node, machine.config)
-            self._guard(lambda: checks.check_majority(cluster, cluster.others), advice)
+            self._require_unless_forced(
+                lambda: checks.check_majority(cluster, cluster.others), advice
+            )
         elif options.delete_data and data.has_data:
             cluster = Cluster(self._node, settings)
-            self._guard(lambda: checks.check_cluster_serves(cluster), advice)
+            self._require_unless_forced(lambda: checks.check_cluster_serves(cluster), advice)
         had_data = data.has_data
         with uninterrupted():
             if self._is_configured:
