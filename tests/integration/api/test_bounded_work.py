@@ -70,6 +70,7 @@ LINEAR_PATTERNS = (
     r":\\?/\\?/\S+",
     r"/api/v1/\S+",
     r"((?i:[?&;]\w*(?:password|",
+    r"(?:[?&;][\w.%\[\]-]*=|",
 )
 """The beginnings of the regular expressions that may get a text whose length was not checked: they
 take linear time. So do those that are anchored and repeat nothing without a bound."""
