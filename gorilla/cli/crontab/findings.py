@@ -42,7 +42,7 @@ class DoubtKind(StrEnum):
     EDIT = "edit"
     MACHINE_WORK = "machineWork"
     DISPATCHER = "dispatcher"
-    GUARD = "guard"
+    LINE_GUARD = "guard"
     FALSE_TEST = "falseTest"
     BACKGROUND = "background"
     FILTER = "filter"

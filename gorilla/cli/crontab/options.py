@@ -73,7 +73,8 @@ def choose_daemon(name: str | None) -> Daemon:
 
 
 def read_crontab(file: str | None, *, system: bool | None) -> Crontab:
-    file = os.environ.get(CRONTAB_VARIABLE) or None if file is None else file
+    if file is None:
+        file = os.environ.get(CRONTAB_VARIABLE) or None
     if file == "":
         raise CommandError("FILE is empty. Is its variable set?")
     is_system = file is not None and has_system_path(file)
@@ -84,7 +85,8 @@ def read_crontab(file: str | None, *, system: bool | None) -> Crontab:
         raise CommandError(f"{error}.".replace("?.", "?"), ExitCode.IO) from error
     except ValueError as error:
         raise CommandError(f"The crontab {error}.") from error
-    if system is None and file and not is_system and (line := find_user_column(parsed)):
+    is_kind_unknown = system is None and file is not None and not is_system
+    if is_kind_unknown and (line := find_user_column(parsed)):
         raise CommandError(
             f"Line {line.number} has {line.command.split()[0]} after its time fields. If that is a "
             "user, add --system, and otherwise --no-system."
@@ -134,6 +136,10 @@ def find_user_column(parsed: Crontab) -> CronLine | None:
     for line in parsed.jobs:
         first, second, *_ = [*line.command.split(), "", ""]
         may_be_user = first in users or re.match(_USER_AND_PROGRAM_PATTERN, line.command)
-        if second and (first in _COMMON_USERS or (may_be_user and not shutil.which(first))):
+        if not second:
+            continue
+        if first in _COMMON_USERS:
+            return line
+        if may_be_user and not shutil.which(first):
             return line
     return None

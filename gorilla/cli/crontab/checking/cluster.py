@@ -58,8 +58,11 @@ class Connection(NamedTuple):
 
     def find_known_schedule(self, job: CheckedJob) -> ScheduleBody | None:
         """Return the line's schedule as the cluster knows it, in any spelling."""
-        known, own = self.list_known_schedules(job.name), identify_schedule(job.schedule)
-        return next((one for one in known if identify_schedule(one.schedule) == own), None)
+        own = identify_schedule(job.schedule)
+        for known in self.list_known_schedules(job.name):
+            if identify_schedule(known.schedule) == own:
+                return known
+        return None
 
     def register(self, job: CheckedJob) -> bool:
         """Tell the cluster that this machine starts a job; return whether its schedule is new.
@@ -110,8 +113,8 @@ class ClusterCheck:
 
     def check(self, starts: Iterable[CheckedJob | Notifier]) -> None:
         groups: dict[str, list[CheckedJob | Notifier]] = {}
-        for one in sorted(starts, key=lambda one: one.line.number):
-            groups.setdefault(repr((one.line.user, one.settings.values)), []).append(one)
+        for start in sorted(starts, key=lambda start: start.line.number):
+            groups.setdefault(repr((start.line.user, start.settings.values)), []).append(start)
         for group in groups.values():
             try:
                 with group[0].surroundings.entered():
@@ -122,25 +125,33 @@ class ClusterCheck:
     def _check_group(self, group: Sequence[CheckedJob | Notifier]) -> None:
         client = self._cleanup.enter_context(create_client(group[0].settings, self._deadline_s))
         caller, cluster = client.tokens.whoami(), client.cluster.status()
-        jobs = [one for one in group if isinstance(one, CheckedJob)]
+        jobs = [start for start in group if isinstance(start, CheckedJob)]
         connection = Connection(client, caller, cluster, jobs, self._fetch_jobs(client, jobs))
-        for notifier in (one for one in group if isinstance(one, Notifier)):
-            self.findings += self._check_notifier(notifier, connection)
+        for start in group:
+            if isinstance(start, Notifier):
+                self.findings += self._check_notifier(start, connection)
         for job in jobs:
             self.findings += _check_requirements(job, connection)
             self.findings += _check_other_users(job, connection)
         self.findings += _compare_schedules(connection)
         if jobs:
-            self._compare_names(connection)
+            absent = self._list_absent_jobs(connection)
+            self._report_absent_jobs(absent, connection)
+            self._report_edits(absent, connection)
         self.connections.append(connection)
 
     def _fetch_jobs(self, client: Client, jobs: Sequence[CheckedJob]) -> dict[str, JobBody]:
         """List the jobs below the prefix, and with one more list the lines' jobs outside it."""
-        prefixes = [self._prefix] if jobs else []
+        if not jobs:
+            return {}
+        prefixes = [self._prefix]
         if outside := [job.name for job in jobs if not job.name.startswith(self._prefix)]:
             prefixes.append(find_common_prefix(outside))
-        listed = (one for prefix in prefixes for one in client.jobs.list(prefix or None))
-        return {to_nfc(one.resource): one for one in listed}
+        by_name = {}
+        for prefix in prefixes:
+            for known in client.jobs.list(prefix or None):
+                by_name[to_nfc(known.resource)] = known
+        return by_name
 
     def _report_failure(self, group: Sequence[CheckedJob | Notifier], error: Exception) -> None:
         first, *others = group
@@ -157,9 +168,8 @@ class ClusterCheck:
             text += " Cron has none of your variables; connect it with gorilla context add."
         self.findings.append(Finding(first.line.number, "problem", text, FindingKind.CLUSTER))
         text = f"it can't use the cluster either; see line {first.line.number}"
-        self.findings += (
-            Finding(one.line.number, "problem", text, FindingKind.CLUSTER) for one in others
-        )
+        for other in others:
+            self.findings.append(Finding(other.line.number, "problem", text, FindingKind.CLUSTER))
 
     def _check_notifier(self, notifier: Notifier, connection: Connection) -> Iterator[Finding]:
         prefix, line = notifier.prefix, notifier.line
@@ -175,26 +185,34 @@ class ClusterCheck:
             text += ", and none that the cluster knows"
             yield Finding(line.number, "problem", text, FindingKind.NOTIFIER)
 
-    def _compare_names(self, connection: Connection) -> None:
-        """Report the cluster's jobs that the crontab lacks, and the lines that may be edits."""
-        absent = [
-            one
-            for name, one in connection.known.items()
-            if name.startswith(to_nfc(self._prefix))
-            and name not in self._names
-            and connection.list_known_schedules(name)
-        ]
+    def _list_absent_jobs(self, connection: Connection) -> list[JobBody]:
+        """Return the cluster's scheduled jobs below the prefix that the crontab lacks."""
+        absent = []
+        for name, known in connection.known.items():
+            if name in self._names or not name.startswith(to_nfc(self._prefix)):
+                continue
+            if list_live_schedules(known):
+                absent.append(known)
+        return absent
+
+    def _report_absent_jobs(self, absent: Sequence[JobBody], connection: Connection) -> None:
         machines = {job.machine for job in connection.jobs}
-        texts = [_describe_absent_job(one, machines) for one in absent[:ABSENT_JOBS_MAX]]
-        texts += ["there are more; see gorilla job list"] if absent[ABSENT_JOBS_MAX:] else []
-        self.findings += (Finding(0, "note", text, FindingKind.ABSENT_JOB) for text in texts)
+        texts = [_describe_absent_job(known, machines) for known in absent[:ABSENT_JOBS_MAX]]
+        if len(absent) > ABSENT_JOBS_MAX:
+            texts.append("there are more; see gorilla job list")
+        for text in texts:
+            self.findings.append(Finding(0, "note", text, FindingKind.ABSENT_JOB))
+
+    def _report_edits(self, absent: Sequence[JobBody], connection: Connection) -> None:
+        """Doubt a new ``cron/backup-1a2b3c`` if ``cron/backup-afba5a`` has become absent."""
         by_stem: dict[str, list[JobBody]] = {}
-        for one in absent:
-            by_stem.setdefault(split_digest(one.resource)[0], []).append(one)
+        for known in absent:
+            if stem := split_digest(known.resource)[0]:
+                by_stem.setdefault(stem, []).append(known)
         for job in connection.jobs:
             if to_nfc(job.name) in connection.known or is_accepted(self._crontab, job.line):
                 continue
-            similar = by_stem.get(stem, ()) if (stem := split_digest(job.name)[0]) else ()
+            similar = by_stem.get(split_digest(job.name)[0], ())
             if namesakes := [known for known in similar if _may_be_edit_of(job, known)]:
                 self.doubts.append(_doubt_edit(job, namesakes[:_NAMESAKES_SHOWN_MAX]))
 
@@ -208,8 +226,16 @@ def list_own_entries(
 ) -> list[ScheduleMachineBody]:
     """Return the schedule's record of a machine, unless that names only other users."""
     user = surroundings.user.pw_name if surroundings.user else None
-    entries = [entry for entry in schedule.machines or () if entry.name == machine]
-    return [entry for entry in entries if not entry.users or user in entry.users]
+    entries = []
+    for entry in schedule.machines or ():
+        is_of_other_users = entry.users and user not in entry.users
+        if entry.name == machine and not is_of_other_users:
+            entries.append(entry)
+    return entries
+
+
+def _list_machine_names(schedule: ScheduleBody) -> list[str]:
+    return [machine.name for machine in schedule.machines or ()]
 
 
 def is_started_by(known: JobBody, job: CheckedJob) -> bool:
@@ -255,20 +281,29 @@ def _check_right(
 
 
 def _allows_lock(grant: GrantBody, lock: str, owner: str | None) -> bool:
-    if "lock" not in grant.may or not to_nfc(lock).startswith(tuple(map(to_nfc, grant.prefixes))):
+    prefixes = tuple(map(to_nfc, grant.prefixes))
+    if "lock" not in grant.may or not to_nfc(lock).startswith(prefixes):
         return False
-    return owner is None or any(
-        owner.startswith(pattern[:-1]) if pattern.endswith("*") else owner == pattern
-        for pattern in grant.owners or ("*",)
-    )
+    if owner is None or not grant.owners:
+        return True
+    return any(_matches_owner(pattern, owner) for pattern in grant.owners)
+
+
+def _matches_owner(pattern: str, owner: str) -> bool:
+    if pattern.endswith("*"):
+        return owner.startswith(pattern.removesuffix("*"))
+    return owner == pattern
 
 
 def _check_other_users(job: CheckedJob, connection: Connection) -> Iterator[Finding]:
     known, user = connection.find_known_schedule(job), job.surroundings.user
     if known is None or user is None:
         return
-    here = (one for one in known.machines or () if one.name == job.machine)
-    if others := sorted({name for one in here for name in one.users} - {user.pw_name}):
+    users: set[str] = set()
+    for machine in known.machines or ():
+        if machine.name == job.machine:
+            users.update(machine.users)
+    if others := sorted(users - {user.pw_name}):
         text = (
             f"on this machine, {job.name} is also started by {' and '.join(others)}, so only one "
             "user's command runs each time. If they are different jobs, give this line another name"
@@ -292,7 +327,7 @@ def _compare_schedules(connection: Connection) -> Iterator[Finding]:
 
 def _advise_on_schedule(job: CheckedJob, known: ScheduleBody, cluster_version: int) -> str:
     selection = shell_join(job.name, "--schedule", known.schedule)
-    machines = [one.name for one in known.machines or ()]
+    machines = _list_machine_names(known)
     if cluster_version < PROVENANCE_CLUSTER_VERSION or not machines:
         return f"If no machine has that any more: gorilla job retire {selection} --reason changed"
     if job.machine in machines:
@@ -309,22 +344,25 @@ def _advise_on_schedule(job: CheckedJob, known: ScheduleBody, cluster_version: i
 
 def _describe_absent_job(job: JobBody, own_machines: Collection[str]) -> str:
     text = f"the cluster has the job {job.resource}, which this crontab lacks"
-    if any(one.name in own_machines for known in job.schedules for one in known.machines or ()):
-        leave = shell_join("gorilla", "job", "leave", job.resource)
-        return f"{text}. If this machine no longer starts it: {leave}"
+    for schedule in job.schedules:
+        if set(_list_machine_names(schedule)).intersection(own_machines):
+            leave = shell_join("gorilla", "job", "leave", job.resource)
+            return f"{text}. If this machine no longer starts it: {leave}"
     return text
 
 
 def _doubt_edit(job: CheckedJob, namesakes: Sequence[JobBody]) -> Finding:
     """Two lines with the same program also differ only in the digest, so the user must decide."""
     shown = " and ".join(
-        f"{one.resource} ({one.description or one.schedules[0].schedule})" for one in namesakes
+        f"{known.resource} ({known.description or known.schedules[0].schedule})"
+        for known in namesakes
     )
     why = (
         f"{job.name} is new, and the cluster has {shown}, which this crontab lacks. If the line is "
         "an edit of that job, keep the old name, or the job runs twice until all machines have the "
         f"edit. If it is another job, put `{ACCEPT_MARK}` above it"
     )
-    is_plain = not namesakes[1:] and job.line.command.count(job.name) == 1
-    renamed = job.line.head + job.line.command.replace(job.name, namesakes[0].resource)
-    return Finding(job.line.number, "doubt", why, DoubtKind.EDIT, renamed if is_plain else "")
+    better = ""
+    if len(namesakes) == 1 and job.line.command.count(job.name) == 1:
+        better = job.line.head + job.line.command.replace(job.name, namesakes[0].resource)
+    return Finding(job.line.number, "doubt", why, DoubtKind.EDIT, better)

@@ -90,8 +90,9 @@ def check(
     findings = sort_findings([*report.findings, *failures])
     cli.out.show({"findings": [finding.to_json() for finding in findings]})
     # Not folded like other text, because corrected lines are copied from here.
-    for one in findings if cli.out.form == "table" else ():
-        cli.out.write(escape_invisible(one.describe().expandtabs(1)) + "\n")
+    if cli.out.form == "table":
+        for finding in findings:
+            cli.out.write(escape_invisible(finding.describe().expandtabs(1)) + "\n")
     cli.out.flush()
     if register:
         cli.out.say(f"Registered {format_count(new_schedules, 'new schedule')}.")
@@ -101,9 +102,9 @@ def check(
 
 
 def _require_pass(report: CheckReport, findings: Sequence[Finding]) -> None:
-    if problems := sum(one.grade == "problem" for one in findings):
+    if problems := sum(finding.grade == "problem" for finding in findings):
         raise CommandError(f"Found {format_count(problems, 'problem')}.", ExitCode.CONFLICT)
-    if unchecked := {one.line for one in findings if one.grade == "unchecked"}:
+    if unchecked := {finding.line for finding in findings if finding.grade == "unchecked"}:
         raise CommandError(
             f"{format_count(len(unchecked), 'line')} could not be checked.", ExitCode.UNKNOWN
         )

@@ -84,7 +84,9 @@ def _find_checker(cron: Cron) -> list[str] | None:
     """
     if cron is Cron.SUPERCRONIC:
         path = find_program("supercronic")
-        return [path, "-test", "/dev/stdin"] if path and _read_compiled_program(path) else None
+        if path is None or not _read_compiled_program(path):
+            return None
+        return [path, "-test", "/dev/stdin"]
     if cron not in _CRONTAB_CHECKERS or (path := find_program("crontab")) is None:
         return None
     flag, help_line = _CRONTAB_CHECKERS[cron]

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from gorilla.cli.crontab.checking.daemon_checker import ask_daemon_checker
+from gorilla.cli.crontab.checking.daemon_checker import Verdict, ask_daemon_checker
 from gorilla.cli.crontab.findings import Finding, FindingKind
 from gorilla.cli.crontab.reading.daemon import Daemon
 from gorilla.cli.crontab.reading.lines import (
@@ -42,14 +42,10 @@ def check_syntax(crontab: Crontab, cron: Cron) -> list[Finding]:
     # Cronie's checker would judge a system crontab's "-" by the rights of the user who asks.
     needs_root = any(line.user and _is_unlogged(line) for line in crontab.jobs)
     verdict = None if needs_root else ask_daemon_checker(cron, crontab.encode())
-    errors = [(at, explain_malformed_line(crontab.lines[at - 1])) for at in crontab.malformed]
-    errors += [(job.number, text) for job in crontab.jobs if (text := _find_job_error(job, cron))]
-    if cron is Cron.DEBIAN and not (verdict and verdict.is_accepted):
-        errors += _find_refused_variables(crontab)
-    if verdict and verdict.is_accepted is False and not errors:
-        errors.append((0, f"{verdict.checker} refuses the crontab: {verdict.reason}"))
+    errors = _list_syntax_errors(crontab, cron, verdict)
     findings = [Finding(number, "problem", text, FindingKind.FILE) for number, text in errors]
-    if errors and cron is Cron.DEBIAN and any(line.user for line in crontab.jobs):
+    is_debian_system_file = cron is Cron.DEBIAN and any(line.user for line in crontab.jobs)
+    if errors and is_debian_system_file:
         findings.append(Finding(0, "note", _WHOLE_FILE_WARNING, FindingKind.FILE))
     if verdict and verdict.is_accepted is None:
         text = f"{verdict.checker} could not check the syntax: {verdict.reason}"
@@ -60,16 +56,36 @@ def check_syntax(crontab: Crontab, cron: Cron) -> list[Finding]:
     return findings
 
 
+def _list_syntax_errors(
+    crontab: Crontab, cron: Cron, verdict: Verdict | None
+) -> list[tuple[int, str]]:
+    """Return the number of each wrong line with the cause; the checker's cause is a last resort."""
+    errors = []
+    for number in crontab.malformed:
+        text = crontab.lines[number - 1]
+        errors.append((number, explain_malformed_line(text)))
+    for line in crontab.jobs:
+        error = _find_job_error(line, cron)
+        if error:
+            errors.append((line.number, error))
+    if verdict and verdict.is_accepted:
+        return errors
+    if cron is Cron.DEBIAN:
+        errors += _find_refused_variables(crontab)
+    if errors:
+        return errors
+    if verdict and verdict.is_accepted is False:
+        return [(0, f"{verdict.checker} refuses the crontab: {verdict.reason}")]
+    return []
+
+
 def check_system_file(path: str, cron: Cron) -> list[Finding]:
     """Return why the daemon ignores ``/etc/crontab`` or a file in ``/etc/cron.d``."""
-    if cron is Cron.SUPERCRONIC:
-        return []  # it reads whatever file it is given
-    if cron is Cron.BUSYBOX:
-        causes = ["busybox reads only the users' crontabs; move the lines there"]
-    else:
-        causes = [*_find_file_errors(path, cron)]
-    texts = (f"cron ignores {path}, because {cause}" for cause in causes)
-    return [Finding(0, "problem", text, FindingKind.FILE) for text in texts]
+    findings = []
+    for cause in _find_file_errors(path, cron):
+        text = f"cron ignores {path}, because {cause}"
+        findings.append(Finding(0, "problem", text, FindingKind.FILE))
+    return findings
 
 
 def describe_limits(daemon: Daemon, *, is_installed: bool) -> list[Finding]:
@@ -128,6 +144,11 @@ def _find_refused_variables(crontab: Crontab) -> Iterator[tuple[int, str]]:
 
 
 def _find_file_errors(path: str, cron: Cron) -> Iterator[str]:
+    if cron is Cron.SUPERCRONIC:
+        return  # it reads whatever file it is given
+    if cron is Cron.BUSYBOX:
+        yield "busybox reads only the users' crontabs; move the lines there"
+        return
     if is_ignored_name(path, cron):
         yield "of its name; use only letters, digits, - and _"
     try:
@@ -135,8 +156,10 @@ def _find_file_errors(path: str, cron: Cron) -> Iterator[str]:
     except OSError:
         return  # it has vanished since it was read
     is_debian = cron is Cron.DEBIAN
-    if file.st_uid or (is_debian and link.st_uid):
-        yield "root does not own it; use chown root" + ("" if file.st_uid else " -h")
+    if file.st_uid:
+        yield "root does not own it; use chown root"
+    elif is_debian and link.st_uid:
+        yield "root does not own it; use chown root -h"
     # Cronie also refuses an executable file.
     if file.st_mode & (0o022 if is_debian else 0o7133):
         yield f"it has the mode {stat.S_IMODE(file.st_mode):o}; use chmod 644"

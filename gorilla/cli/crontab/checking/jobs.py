@@ -74,7 +74,7 @@ def parse_job(
         raise CommandError("gorilla would only print its help")
     with surroundings.entered():
         command = cron_command if is_cron else run_command
-        context = command.make_context(invocation.subcommand, _list_words(invocation), obj=cli)
+        context = command.make_context(invocation.subcommand, _list_arguments(invocation), obj=cli)
         arguments, settings, machine = (
             RunArguments(**context.params),
             cli.settings,
@@ -97,13 +97,13 @@ def parse_job(
     return job
 
 
-def _list_words(invocation: Invocation) -> list[str]:
+def _list_arguments(invocation: Invocation) -> list[str]:
     label = invocation.options.get("--once-for")
     # Otherwise gorilla would warn of a label that the shell has yet to expand.
-    words = [
-        "label" if word == label and not word.is_known else word.text
-        for word in invocation.arguments
-    ]
+    words = []
+    for word in invocation.arguments:
+        is_unknown_label = word == label and not word.is_known
+        words.append("label" if is_unknown_label else word.text)
     words.remove(invocation.subcommand)
     return words
 

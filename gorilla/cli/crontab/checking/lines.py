@@ -35,6 +35,7 @@ from gorilla.cli.crontab.reading.programs import SETUP_PROGRAMS, ProgramSearch, 
 from gorilla.cli.crontab.reading.shell_words import (
     ShellSyntaxError,
     SimpleCommand,
+    Word,
     has_substitution,
     parse_shell_line,
 )
@@ -86,11 +87,12 @@ class LineCheck:
             line = self._read_as_daemon(written)
             start = find_surroundings(line, self._cron)
             invocations = find_invocations(line, self._cron, start.environment)
-            self.names.update(one.name.text for one in invocations if one.name)
-            if line.number not in refused:
-                kind = FindingKind.NOTIFIER if is_notifier(line) else FindingKind.LINE
-                results = self._check_line(line, start, invocations)
-                yield from (Finding(line.number, grade, text, kind) for grade, text in results)
+            self.names.update(invocation.name.text for invocation in invocations if invocation.name)
+            if line.number in refused:
+                continue
+            kind = FindingKind.NOTIFIER if is_notifier(line) else FindingKind.LINE
+            for grade, text in self._check_line(line, start, invocations):
+                yield Finding(line.number, grade, text, kind)
 
     def _read_as_daemon(self, line: CronLine) -> CronLine:
         if self._cron is Cron.SUPERCRONIC:
@@ -103,15 +105,16 @@ class LineCheck:
         if error := _find_syntax_error(line, self._cron):
             yield "problem", error
             return
-        notifier = None if invocations else find_notifier(line, self._cron, start.environment)
         for invocation in invocations:
             yield from self._check_extent_of_lock(line, invocation)
-        if not (invocations or notifier):
+        if not invocations and (notifier := find_notifier(line, self._cron, start.environment)):
+            invocations = [notifier]
+        if not invocations:
             yield from self._describe_other_line(line)
         elif not start.can_be_entered:
             yield "unchecked", f"it runs as {line.user}; check it as that user, or as root"
         else:
-            for invocation in [notifier] if notifier else invocations:
+            for invocation in invocations:
                 yield from self._check_invocation(line, invocation, start)
 
     def _describe_other_line(self, line: CronLine) -> _Results:
@@ -122,10 +125,7 @@ class LineCheck:
 
     def _check_extent_of_lock(self, line: CronLine, invocation: Invocation) -> _Results:
         """Report what is outside the lock and belongs inside, and the reverse."""
-        text = line.shell_text(self._cron)
-        work = invocation.work_words
-        written = () if invocation.is_nested else (text[word.start : word.end] for word in work)
-        if any(map(has_substitution, written)):
+        if _has_outer_substitution(line.shell_text(self._cron), invocation):
             cause = "a command substitution outside single quotes runs on every machine"
             yield "note", f"{cause}, without the lock; write -c 'LINE'"
         if invocation.outside:
@@ -137,9 +137,9 @@ class LineCheck:
         if is_notifier(line._replace(command=" ".join(invocation.work))):
             cause = f"under gorilla {invocation.subcommand}, the notifier can't report an outage"
             yield "problem", f"{cause}; it has its own lock, so start gorilla job notify directly"
-        for grade, finding in _check_earlier_commands(invocation.before):
+        for grade, text in _check_earlier_commands(invocation.before):
             if grade == "problem" or not is_accepted(self._crontab, line):
-                yield grade, finding
+                yield grade, text
 
     def _check_invocation(
         self, line: CronLine, invocation: Invocation, start: Surroundings
@@ -159,8 +159,7 @@ class LineCheck:
         else:
             yield from self._check_arguments(line, invocation, surroundings, search)
         if not invocation.is_nested:
-            yield from (("problem", text) for text in search.missing)
-            yield from (("unchecked", text) for text in search.uncertain)
+            yield from _list_search_results(search)
         if search.obstacle and not obstacle:
             yield "note", f"{search.obstacle} was not looked up"
 
@@ -256,6 +255,20 @@ class LineCheck:
         return ""
 
 
+def _has_outer_substitution(text: str, invocation: Invocation) -> bool:
+    """Return whether the line's own shell runs a command for the work, as in ``-c "a $(b)"``."""
+    if invocation.is_nested:
+        return False  # its words are not those of this text
+    return any(has_substitution(text[word.start : word.end]) for word in invocation.work_words)
+
+
+def _list_search_results(search: ProgramSearch) -> _Results:
+    for text in search.missing:
+        yield "problem", text
+    for text in search.uncertain:
+        yield "unchecked", text
+
+
 def _identify_work(job: CheckedJob) -> object:
     return job.invocation.work, job.line.user, list_variables(job.line, job.invocation)
 
@@ -271,41 +284,60 @@ def _find_syntax_error(line: CronLine, cron: Cron) -> str:
 
 
 def _check_earlier_commands(commands: Sequence[SimpleCommand]) -> _Results:
-    """Report the first command before ``gorilla`` that does work, such as writing a file."""
+    """Report the first command before ``gorilla`` that does work, such as writing a file.
+
+    In ``dump; gorilla …`` that is certain. In ``dump && gorilla …``, ``dump`` may be a guard.
+    """
     if any(command.program == "case" for command in commands):
         return  # its patterns look like commands; such a line is reported as unchecked
-    others = [
-        (command.program, "" if find_truncation(command) else _find_next_condition(commands[at:]))
-        for at, command in enumerate(commands)
-        if command.program not in {*SETUP_PROGRAMS, "exit"} and not _is_plain_guard(commands, at)
-    ]
-    if program := next((program for program, condition in others if not condition), ""):
-        yield "problem", f"`{program}` runs before gorilla, so without the lock; move it into -c"
-    elif others:
-        program, condition = others[0]
+    notes = []
+    for at, command in enumerate(commands):
+        program = command.program
+        if program in {*SETUP_PROGRAMS, "exit"} or _is_plain_line_guard(commands, at):
+            continue
+        condition = _find_next_condition(commands[at:])
+        if not condition or find_truncation(command):
+            cause = f"`{program}` runs before gorilla, so without the lock"
+            yield "problem", f"{cause}; move it into -c"
+            return
         cause = f"`{program}` before {condition} is taken for a guard, and runs on every machine"
-        yield "note", f"{cause}; if it does work, move it into -c"
+        notes.append(f"{cause}; if it does work, move it into -c")
+    if notes:
+        yield "note", notes[0]
 
 
-def _is_plain_guard(commands: Sequence[SimpleCommand], at: int) -> bool:
+def _is_plain_line_guard(commands: Sequence[SimpleCommand], at: int) -> bool:
     """Return whether a command follows ``if``, or is a known test, or decides on an ``exit``."""
-    keywords = [word for one in commands[: at + 1] for word in one.keywords if word.isalpha()]
-    if keywords[-1:] in (["if"], ["elif"]):
+    if _find_last_keyword(commands[: at + 1]) in {"if", "elif"}:
         return True
     while at and commands[at - 1].operator in PIPES:
         at -= 1
     pipeline = next(split_pipelines(commands[at:]), ())
     if not pipeline or not _find_next_condition(commands[at:]):
         return False
+    if is_test(pipeline):
+        return True
     following = commands[at + len(pipeline) :]
-    return is_test(pipeline) or any(one.program == "exit" for one in following[:1])
+    return bool(following) and following[0].program == "exit"
+
+
+def _find_last_keyword(commands: Sequence[SimpleCommand]) -> str:
+    """Return the last keyword other than ``!`` and the braces, or ""."""
+    for command in reversed(commands):
+        for keyword in reversed(command.keywords):
+            if keyword.isalpha():
+                return keyword
+    return ""
 
 
 def _find_next_condition(commands: Sequence[SimpleCommand]) -> str:
     """Return ``&&`` or ``||`` if that follows the first command's pipeline, or else ""."""
-    operators = (one.operator for one in commands if one.operator not in {*PIPES, "(", ")"})
-    operator = next(operators, "")
-    return operator if operator in {"&&", "||"} else ""
+    for command in commands:
+        if command.operator in {"&&", "||"}:
+            return command.operator
+        if command.operator not in {*PIPES, "(", ")"}:
+            break
+    return ""
 
 
 def _find_unknown_part(invocation: Invocation) -> str:
@@ -315,12 +347,16 @@ def _find_unknown_part(invocation: Invocation) -> str:
     *_, (program, *_) = unwrap_programs(invocation.own.arguments)
     if program != invocation.program and not program.text.rpartition("/")[2].startswith("python"):
         return f"the environment that {program.text} gives to gorilla"
+    if invocation.name and not invocation.name.is_known:
+        return invocation.name.text
+    for option, value in _list_option_values(invocation):
+        if option not in _FREE_TEXT_OPTIONS and not value.is_known:
+            return value.text
+    return ""
+
+
+def _list_option_values(invocation: Invocation) -> list[tuple[str, Word]]:
     if invocation.subcommand == "notify":
-        pairs = pairwise(invocation.arguments)
-        values = [word for option, word in pairs if option.text not in _FREE_TEXT_OPTIONS]
-    else:
-        values = [
-            word for name, word in invocation.options.items() if name not in _FREE_TEXT_OPTIONS
-        ]
-    unknown = (word for word in (invocation.name, *values) if word and not word.is_known)
-    return next((word.text for word in unknown), "")
+        # Its options are not parsed, so each word counts as the value of the word before it.
+        return [(option.text, value) for option, value in pairwise(invocation.arguments)]
+    return list(invocation.options.items())

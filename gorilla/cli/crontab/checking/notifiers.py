@@ -80,21 +80,28 @@ def parse_notifier(line: CronLine, invocation: Invocation, surroundings: Surroun
 
 def check_notifier_timing(notifier: Notifier, cron: Cron) -> Iterator[tuple[Grade, str]]:
     is_started_once = notifier.line.schedule == "@reboot"
-    programs = (words[0].text for words in unwrap_programs(notifier.invocation.own.arguments))
-    is_limited = any(program.rpartition("/")[2] in {"flock", "timeout"} for program in programs)
-    # Busybox and supercronic don't start a line that is still running.
-    piles_up = cron in {Cron.DEBIAN, Cron.CRONIE} and not (is_started_once or is_limited)
-    if notifier.keeps_running and piles_up:
+    if is_started_once:
+        if not notifier.keeps_running:
+            yield "problem", "the notifier looks only once after a boot; write * * * * * instead"
+    elif notifier.keeps_running and _can_pile_up(notifier, cron):
         yield "problem", "with --every, each start adds a notifier that never ends; leave it out"
-    elif is_started_once and not notifier.keeps_running:
-        yield "problem", "the notifier looks only once after a boot; write * * * * * instead"
+
+
+def _can_pile_up(notifier: Notifier, cron: Cron) -> bool:
+    if cron in {Cron.BUSYBOX, Cron.SUPERCRONIC}:
+        return False  # they don't start a line that is still running
+    for program, *_ in unwrap_programs(notifier.invocation.own.arguments):
+        if program.text.rpartition("/")[2] in {"flock", "timeout"}:
+            return False
+    return True
 
 
 def check_notifier_output(notifier: Notifier, cron: Cron) -> Iterator[tuple[Grade, str]]:
     """Report where printed messages end, unless that is a mail or another program."""
     own = notifier.invocation.own
     file = _find_output_file(own)
-    if not notifier.prints_messages or (file is None and own.operator in {"|", "|&"}):
+    is_piped = file is None and own.operator in {"|", "|&"}
+    if not notifier.prints_messages or is_piped:
         return
     if file in {os.devnull, "-"}:
         yield "problem", f"the notifier's output is discarded, so nobody is told; {_REMEDY}"
@@ -109,9 +116,14 @@ def _find_output_file(command: SimpleCommand) -> str | None:
     files: dict[str, str | None] = {"-": "-"}
     for operator, target in command.redirections:
         stream, is_output, kind = operator.partition(">")
-        if is_output:
-            file = files.get(target.text) if kind == "&" else target.text
-            files |= dict.fromkeys(["1", "2"] if stream == "&" else [stream or "1"], file)
+        if not is_output:
+            continue
+        # `>&2` goes wherever stream 2 goes at that point.
+        file = files.get(target.text) if kind == "&" else target.text
+        if stream == "&":
+            files["1"] = files["2"] = file
+        else:
+            files[stream or "1"] = file
     return files.get("1")
 
 

@@ -83,8 +83,9 @@ def check_crontab(
     """
     cron, is_installed = daemon.cron or Cron.DEBIAN, place is not Place.DRAFT
     findings = check_syntax(crontab, cron)
-    refused = {one.line for one in findings}
-    findings += check_system_file(system_file, cron) if system_file else []
+    refused = {finding.line for finding in findings}
+    if system_file:
+        findings += check_system_file(system_file, cron)
     findings += describe_limits(daemon, is_installed=is_installed)
     listing = crontab.encode() if place is Place.NEXT_USER_CRONTAB else None
     finder = OwnLineFinder(daemon.cron, user_crontab=listing)
@@ -113,8 +114,10 @@ def check_crontab(
 
 def register_jobs(report: CheckReport, *, despite_findings: bool = False) -> Registration:
     """Register the scheduled jobs; by default, only those whose lines have passed the check."""
-    findings = () if despite_findings else report.findings
-    excluded = {one.line for one in findings if one.grade in {"problem", "unchecked"}}
+    excluded = set()
+    for finding in report.findings:
+        if finding.grade in {"problem", "unchecked"} and not despite_findings:
+            excluded.add(finding.line)
     new_schedules, failures = 0, list[Finding]()
     for connection in report.connections:
         jobs = [job for job in connection.jobs if job.schedule and job.line.number not in excluded]

@@ -98,9 +98,7 @@ def convert(
     require_plain_prefix(prefix)
     parsed = read_crontab(file, system=system)
     require_local_lines(parsed, local)
-    known = None if cron == _ANY_CRON else choose_daemon(cron).cron
-    has_users = any(line.user for line in parsed.jobs)
-    crons = [known] if known else [one for one in Cron if one.has_input or not has_users]
+    crons = _list_possible_crons(cron, parsed)
     find_gorilla = partial(_find_gorilla, program)
     result = convert_crontab(
         parsed, prefix=prefix, crons=crons, local=local, find_gorilla=find_gorilla
@@ -114,6 +112,15 @@ def convert(
     _report_totals(cli, parsed, result)
 
 
+def _list_possible_crons(name: str | None, crontab: Crontab) -> list[Cron]:
+    """Return the daemons that may read the result; ``name`` is the value of ``--cron``."""
+    if name != _ANY_CRON and (known := choose_daemon(name).cron):
+        return [known]
+    if any(line.user for line in crontab.jobs):
+        return [Cron.DEBIAN, Cron.CRONIE]  # the others have no system crontabs
+    return list(Cron)
+
+
 def _report_lines(cli: CliState, parsed: Crontab, result: Conversion) -> None:
     for flaw in parsed.flaws:
         cli.out.warn(f"the crontab has {flaw}, which cron misreads. The output is mended.")
@@ -122,7 +129,7 @@ def _report_lines(cli: CliState, parsed: Crontab, result: Conversion) -> None:
         state = " is left alone" if note.kind is FindingKind.UNCONVERTED else ""
         messages.append((note.line, f"{state}: {note.text}.", ""))
     doubts = advise_once(result.doubts)
-    messages += ((doubt.line, f" is doubtful: {doubt.full_text}", "warn") for doubt in doubts)
+    messages += [(doubt.line, f" is doubtful: {doubt.full_text}", "warn") for doubt in doubts]
     for number, text, style in sorted(messages, key=lambda message: message[0]):
         cli.out.say(f"line {number}{text}", style)
 

@@ -1,6 +1,5 @@
 """Rewrites the lines of a crontab as ``gorilla cron NAME -c 'LINE'``, and prints nothing."""
 
-import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -25,6 +24,7 @@ from gorilla.cli.crontab.reading.marks import (
 )
 from gorilla.cli.crontab.reading.programs import find_bash_path, unwrap_programs
 from gorilla.cli.crontab.reading.selection import is_selected
+from gorilla.cli.crontab.reading.shell_words import Word
 from gorilla.cli.invocation import PROGRAM
 
 _REWRITES_MAX: Final = len(DoubtKind)
@@ -145,22 +145,27 @@ class _Draft:
 
     def keep_notifier(self, line: CronLine, find_gorilla: Callable[[CronLine], str]) -> None:
         """Leave the notifier without a wrapper, but give it a path that cron finds."""
-        found = find_notifier(line, self._cron)
-        # After `docker exec` or `ssh`, this machine's path would be wrong.
-        started = [words[0] for words in unwrap_programs(found.own.arguments)] if found else []
-        word = next((one for one in started if one.text == PROGRAM), None)
-        # An escape before the word would have moved it.
-        is_in_place = word and "\\" not in line.command[: word.end]
-        if word and is_in_place and line.number not in self._tools:
-            path = find_gorilla(line)
-            if path != PROGRAM:
-                command = line.command[: word.start] + path + line.command[word.end :]
-                self._lines[line.number] = line._replace(command=command)
-                self._notes.append(
-                    Finding(line.number, "note", "the notifier now has the path of gorilla")
-                )
-                return
-        self.leave(line, "a notifier has its own lock, and must also run while the cluster is away")
+        word = self._find_replaceable_program(line)
+        if word is None or (path := find_gorilla(line)) == PROGRAM:
+            reason = "a notifier has its own lock, and must also run while the cluster is away"
+            self.leave(line, reason)
+            return
+        command = line.command[: word.start] + path + line.command[word.end :]
+        self._lines[line.number] = line._replace(command=command)
+        self._notes.append(Finding(line.number, "note", "the notifier now has the path of gorilla"))
+
+    def _find_replaceable_program(self, line: CronLine) -> Word | None:
+        """Return the notifier's bare word ``gorilla``, if a path may be written in its place."""
+        notifier = find_notifier(line, self._cron)
+        if notifier is None or line.number in self._tools:
+            return None
+        # This stops at `docker exec` or `ssh`, after which this machine's path would be wrong.
+        for program, *_ in unwrap_programs(notifier.own.arguments):
+            if program.text != PROGRAM:
+                continue
+            is_moved_by_escape = "\\" in line.command[: program.end]
+            return None if is_moved_by_escape else program
+        return None
 
     def wrap(self, line: CronLine, wrapper: LineWrapper) -> None:
         try:
@@ -171,36 +176,49 @@ class _Draft:
             self._new.add(line.number)
 
     def finish(self, decisions: Decisions) -> Conversion:
-        self._apply_marks(decisions)
+        if decisions.local or decisions.accepted:
+            self._apply_marks(decisions)
         jobs, doubts = self._judge()
         settled: list[Finding] = []
-        for _ in range(_REWRITES_MAX if decisions.writes_certain else 0):
-            chosen = {
-                doubt.line: doubt for doubt in reversed(doubts) if doubt.better and doubt.is_certain
-            }
-            if not chosen:
+        rewrites_max = _REWRITES_MAX if decisions.writes_certain else 0
+        for _ in range(rewrites_max):
+            written = self._write_certain_lines(doubts)
+            if not written:
                 break
-            for doubt in chosen.values():
-                self._replace(doubt.line, doubt.better)
-            settled += chosen.values()
+            settled += written
             jobs, doubts = self._judge()
         new = [job for job in jobs if job.original]
-        doubtful = {doubt.line for doubt in doubts}
-        for job in new:
-            texts = _point_out(job, is_doubtful=job.line.number in doubtful)
-            self._notes += (Finding(job.line.number, "note", text) for text in texts)
-        if on_curl := note_lenient_curls(self._crontab, self._lines.values(), self._cron):
-            self._notes.append(on_curl)
-        for line in self._crontab.jobs:
-            if line.number in self._kept and self._lines[line.number] == line:
-                self.leave(line, "it already uses gorilla")
+        self._add_last_notes(new, doubts)
         logging = sum("--log" in job.invocation.options for job in new)
         text = "".join(f"{text}\n" for text in self._list_texts())
         settled.sort(key=lambda doubt: (doubt.line, doubt.kind, doubt.text))
         return Conversion(text, len(new), sorted(self._notes), doubts, settled, logging)
 
+    def _write_certain_lines(self, doubts: Sequence[Finding]) -> list[Finding]:
+        """Write the first certain better line of each line, and return the doubts thus settled."""
+        settled: dict[int, Finding] = {}
+        for doubt in doubts:
+            if doubt.line in settled:
+                continue  # its better line was derived from the text that is now replaced
+            if doubt.better and doubt.is_certain:
+                self._replace(doubt.line, doubt.better)
+                settled[doubt.line] = doubt
+        return list(settled.values())
+
+    def _add_last_notes(self, new: Sequence[ConvertedLine], doubts: Sequence[Finding]) -> None:
+        """Add the notes that depend on the final text of the lines."""
+        doubtful = {doubt.line for doubt in doubts}
+        for job in new:
+            for text in _point_out(job, is_doubtful=job.line.number in doubtful):
+                self._notes.append(Finding(job.line.number, "note", text))
+        if on_curl := note_lenient_curls(self._crontab, self._lines.values(), self._cron):
+            self._notes.append(on_curl)
+        for line in self._crontab.jobs:
+            if line.number in self._kept and self._lines[line.number] == line:
+                self.leave(line, "it already uses gorilla")
+
     def _apply_marks(self, decisions: Decisions) -> None:
-        for job in self._parse_jobs() if decisions.local or decisions.accepted else ():
+        for job in self._parse_jobs():
             number = job.line.number
             if number in decisions.local and (plain := job.write_without_gorilla()):
                 self._replace(number, plain)
@@ -216,11 +234,10 @@ class _Draft:
     def _judge(self) -> tuple[list[ConvertedLine], list[Finding]]:
         jobs = self._parse_jobs()
         doubts = judge_jobs(self._crontab._replace(jobs=tuple(self._lines.values())), jobs)
-        return jobs, [
-            doubt
-            for doubt in doubts
-            if not (self.marks.get(doubt.line) == ACCEPT_MARK and doubt.can_be_accepted)
-        ]
+        return jobs, [doubt for doubt in doubts if not self._is_newly_accepted(doubt)]
+
+    def _is_newly_accepted(self, doubt: Finding) -> bool:
+        return self.marks.get(doubt.line) == ACCEPT_MARK and doubt.can_be_accepted
 
     def _replace(self, number: int, whole: str) -> None:
         line = self._lines[number]
@@ -229,26 +246,39 @@ class _Draft:
     def _list_texts(self) -> Iterator[str]:
         for number, text in enumerate(self._crontab.lines, start=1):
             line, mark = self._lines.get(number), self.marks.get(number)
-            if line and mark and self._tools.get(number) in _COMMENT_KEEPERS:
-                yield append_mark(line, mark, self._cron)
-            elif line:
-                yield from [mark] if mark else ()
-                yield line.head + line.command
-            else:
+            if line is None:
                 yield text
+            elif mark is None:
+                yield line.head + line.command
+            elif self._tools.get(number) in _COMMENT_KEEPERS:
+                yield append_mark(line, mark, self._cron)
+            else:
+                yield mark
+                yield line.head + line.command
 
 
 def _point_out(job: ConvertedLine, *, is_doubtful: bool) -> Iterator[str]:
     """Yield what a user should know about a newly converted line, but needn't decide."""
-    has_input = (job.cron or Cron.DEBIAN).has_input and job.line.split_command()[1]
-    if has_input and not (job.frame and "#" in job.frame.after):
+    if _has_input(job):
         yield "what follows % stays the command's input; if % was meant as text, write \\%"
-    commands = (command for inner in job.list_inner_jobs() for command in inner.work.commands)
-    operators = (operator for command in commands for operator, _ in command.redirections)
-    redirects_errors = any(re.match(r"2>|&>", operator) for operator in operators)
-    # The remedy for a doubt is the line's only advice.
-    if redirects_errors and not (is_doubtful or may_switch_user(job.work.text)):
+    if is_doubtful:
+        return  # the remedy for a doubt is the line's only advice
+    if _redirects_errors(job) and not may_switch_user(job.work.text):
         yield (
             "it redirects its own errors, so gorilla job show will have no cause for its failures; "
             "--log FILE before -c keeps both the log and the cause"
         )
+
+
+def _has_input(job: ConvertedLine) -> bool:
+    if job.frame and "#" in job.frame.after:
+        return False  # the % is in a comment
+    return job.reader.has_input and bool(job.line.split_command()[1])
+
+
+def _redirects_errors(job: ConvertedLine) -> bool:
+    for command in job.list_all_commands():
+        for operator, _ in command.redirections:
+            if operator.startswith(("2>", "&>")):
+                return True
+    return False

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import dropwhile
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.converting.unwrapping import InexactError, remove_invocation
@@ -48,8 +49,11 @@ class Work(NamedTuple):
         return re.search(r"(?<!\S)-[a-z]*e|errexit", self._list_settings()) is not None
 
     def _list_settings(self) -> str:
-        words = (word.text for one in self.commands if one.program == "set" for word in one.words)
-        return " ".join([self.flags, *words])
+        settings = [self.flags]
+        for command in self.commands:
+            if command.program == "set":
+                settings += command.texts
+        return " ".join(settings)
 
 
 class _Frame(NamedTuple):
@@ -94,9 +98,13 @@ class ConvertedLine(NamedTuple):
         if self.frame is None:
             return False
         unquoted = re.sub(_LITERAL_PATTERN, lambda found: found[1] or "", self.frame.argument)
-        is_literal = self.frame.runner == "--" or not re.search(r"[$`~*?]", unquoted)
-        same_text = self.line.with_shell_text(self.line.shell_text())
-        return is_literal and (bool(self.cron) or same_text == self.line.head + self.line.command)
+        if self.frame.runner != "--" and re.search(r"[$`~*?]", unquoted):
+            return False  # the outer shell expands -c "dump $DB", but would not -c 'dump $DB'
+        if self.cron:
+            return True
+        # Daemons differ in their escapes, so those must come out as the user wrote them.
+        rewritten = self.line.with_shell_text(self.line.shell_text())
+        return rewritten == self.line.head + self.line.command
 
     def build_doubt(
         self, kind: DoubtKind, why: str, better: str = "", *, is_certain: bool = False
@@ -110,26 +118,38 @@ class ConvertedLine(NamedTuple):
             if inner := _find_inner_work(command.words, self.line):
                 yield from self._replace(work=inner, frame=None).list_inner_jobs()
 
+    def list_all_commands(self) -> Iterator[SimpleCommand]:
+        """Yield the commands of the work, and then those of the lines that it gives to a shell."""
+        for job in self.list_inner_jobs():
+            yield from job.work.commands
+
     def write(self, work: str, *, start: int = 0, end: int | None = None) -> str:
         """Return the line with other work, of which only ``work[start:end]`` is under the lock."""
         if self.frame is None or self.frame.runner == "--":
             return ""
-        before = self.frame.before + work[:start]
-        after = ("" if end is None else work[end:]) + self.frame.after
+        if end is None:
+            end = len(work)
+        before, after = self.frame.before + work[:start], work[end:] + self.frame.after
         argument = quote_line(work[start:end])
         return self._render(self.frame._replace(before=before, argument=argument, after=after))
 
     def write_with_pipefail(self, work: str) -> str:
+        """Return the line in which ``bash -o pipefail`` runs ``work``, or ""."""
         if self.frame is None or self.work.has_pipefail:
             return self.write(work)
         shell, _, flag = self.frame.runner.rpartition(" ")
-        runner = f"{shell or f'-- {self.bash}'} -o pipefail {flag if shell else '-c'}"
-        framed = self._replace(frame=self.frame._replace(runner=runner))
-        return framed.write(work) if shell or self.bash else ""
+        if shell:  # the line already has `-- bash -c`
+            runner = f"{shell} -o pipefail {flag}"
+        elif self.bash:
+            runner = f"-- {self.bash} -o pipefail -c"
+        else:
+            return ""
+        return self._replace(frame=self.frame._replace(runner=runner)).write(work)
 
     def write_with_option(self, option: str) -> str:
-        frame = self.frame
-        return self._render(frame._replace(start=f"{frame.start} {option}")) if frame else ""
+        if self.frame is None:
+            return ""
+        return self._render(self.frame._replace(start=f"{self.frame.start} {option}"))
 
     def write_without_gorilla(self) -> str:
         """Return the line as it runs on every machine, or "" if that can't be derived."""
@@ -143,24 +163,26 @@ class ConvertedLine(NamedTuple):
         if log and (own.redirections or "--log=" in self.frame.start):
             return ""
         try:
-            text = remove_invocation(self.line.shell_text(self._reader), self.invocation, self.line)
+            text = remove_invocation(self.line.shell_text(self.reader), self.invocation, self.line)
         except InexactError:
             return ""
-        return self.line.with_shell_text(text, self._reader)
+        return self.line.with_shell_text(text, self.reader)
 
     @property
-    def _reader(self) -> Cron:
+    def reader(self) -> Cron:
         return self.cron or Cron.DEBIAN
 
     def _render(self, frame: _Frame) -> str:
         """Return the whole line, or "" if cron or ``gorilla cron`` would refuse it."""
         text = f"{frame.before}{frame.start} {frame.runner} {frame.argument}{frame.after}"
-        whole = self.line.with_shell_text(text, self._reader)
+        whole = self.line.with_shell_text(text, self.reader)
         line = self.line._replace(command=whole.removeprefix(self.line.head))
-        size = count_bytes(line.command)
-        found = find_invocations(line, self._reader)
-        is_refused = not found or found[0].outside
-        return "" if is_refused or size > self._reader.command_bytes_max else whole
+        if count_bytes(line.command) > self.reader.command_bytes_max:
+            return ""
+        found = find_invocations(line, self.reader)
+        if not found or found[0].outside:
+            return ""
+        return whole
 
 
 def parse_converted_line(
@@ -168,23 +190,43 @@ def parse_converted_line(
 ) -> ConvertedLine | None:
     """Return the line's job, or None if the line doesn't run something once for all machines."""
     found = find_invocations(line, cron)
-    once = (one for one in found if one.subcommand == "cron" or one.options.keys() & _ONCE_OPTIONS)
-    invocation = next(once, None)
+    invocation = next(filter(_runs_once, found), None)
     if invocation is None or not invocation.work:
         return None
-    words = invocation.command
-    inner = _find_inner_work(words, line) if words and words[0].text.endswith("bash") else None
-    is_bash_line = inner is not None and inner.text == words[-1].text
-    text = invocation.line.text if invocation.line else " ".join(quote_line(w.text) for w in words)
-    work = inner if is_bash_line else parse_work(text, line, line.variables.get("SHELL", ""))
+    if work := _find_bash_work(invocation.command, line):
+        argument = invocation.work_words[-1:]
+    else:
+        work = parse_work(_write_work(invocation), line, line.variables.get("SHELL", ""))
+        argument = invocation.work_words
     if work is None:
         return None
-    argument = invocation.work_words[-1:] if is_bash_line else invocation.work_words
-    frame = _find_frame(line.shell_text(cron or Cron.DEBIAN), invocation, argument)
     # Whatever a better line added to the work would be a part of the comment.
     has_comment = "#" in work.text[work.commands[-1].operator_at :]
-    frame = None if found[1:] or has_comment else frame
+    frame = None
+    if len(found) == 1 and not has_comment:
+        frame = _find_frame(line.shell_text(cron or Cron.DEBIAN), invocation, argument)
     return ConvertedLine(line, cron, invocation, work, frame, original, bash)
+
+
+def _runs_once(invocation: Invocation) -> bool:
+    return invocation.subcommand == "cron" or not _ONCE_OPTIONS.isdisjoint(invocation.options)
+
+
+def _find_bash_work(words: Sequence[Word], line: CronLine) -> Work | None:
+    """Return the work of a command like ``bash -o pipefail -c LINE``, which ends with its line."""
+    if not words or not words[0].text.endswith("bash"):
+        return None
+    work = _find_inner_work(words, line)
+    if work is None or work.text != words[-1].text:
+        return None
+    return work
+
+
+def _write_work(invocation: Invocation) -> str:
+    """Return the value of ``-c``, or the wrapped command as shell text."""
+    if invocation.line:
+        return invocation.line.text
+    return " ".join(quote_line(word.text) for word in invocation.command)
 
 
 def parse_work(text: str, line: CronLine, shell: str, flags: str = "") -> Work | None:
@@ -199,26 +241,30 @@ def parse_work(text: str, line: CronLine, shell: str, flags: str = "") -> Work |
 
 def _find_inner_work(words: Sequence[Word], line: CronLine) -> Work | None:
     """Return the line that the command gives to a shell, directly or through flock or su."""
-    texts = [word.text for word in words]
-    starters = (
-        at for at, x in enumerate(texts) if re.fullmatch(f"{SHELL_PATTERN}|(?:.*/)?(?:flock|su)", x)
-    )
-    start = next(starters, len(texts))
-    for at in range(start + 1, len(texts) - 1):
-        if re.fullmatch("-[a-z]*c", texts[at]):
-            is_shell = re.fullmatch(SHELL_PATTERN, texts[start])
-            flags = " ".join(texts[start + 1 : at + 1]) if is_shell else ""
-            return parse_work(texts[at + 1], line._replace(variables={}), texts[start], flags)
-        if re.fullmatch(SHELL_PATTERN, texts[start]) and "/" in texts[at]:
+    texts = list(dropwhile(lambda text: not _takes_line(text), (word.text for word in words)))
+    if not texts:
+        return None
+    program, *arguments = texts
+    is_shell = re.fullmatch(SHELL_PATTERN, program)
+    for at, argument in enumerate(arguments[:-1]):
+        if re.fullmatch("-[a-z]*c", argument):
+            flags = " ".join(arguments[: at + 1]) if is_shell else ""
+            return parse_work(arguments[at + 1], line._replace(variables={}), program, flags)
+        if is_shell and "/" in argument:
             break  # the options after a script are the script's
     return None
 
 
+def _takes_line(program: str) -> bool:
+    return re.fullmatch(f"{SHELL_PATTERN}|(?:.*/)?(?:flock|su)", program) is not None
+
+
 def _find_frame(text: str, invocation: Invocation, argument: Sequence[Word]) -> _Frame | None:
     program, last = invocation.program, invocation.arguments[-1]
-    targets = (target for _, target in invocation.own.redirections)
-    if invocation.is_nested or any(program.start < one.start < last.end for one in targets):
+    if invocation.is_nested:
         return None
+    if any(program.start < target.start < last.end for target in invocation.own.targets):
+        return None  # a redirection is among the arguments
     first = (invocation.command or argument)[0]
     introduced = re.search(_RUNNER_PATTERN, text[: first.start])
     if introduced is None:

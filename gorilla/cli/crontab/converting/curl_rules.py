@@ -40,9 +40,12 @@ def list_pings(steps: Sequence[SimpleCommand]) -> list[SimpleCommand]:
             follows_work = True
             continue
         names_monitor = re.search(_MONITOR_PATTERN, join_words(command))
-        if names_monitor or (follows_work and not _transfers_file(command)):
+        reports_on_work = follows_work and not _transfers_file(command)
+        if names_monitor or reports_on_work:
             pings.append(command)
-    return pings if len(pings) < len(steps) else []
+    if len(pings) == len(steps):
+        return []  # the requests are the job's whole work
+    return pings
 
 
 def _is_request(command: SimpleCommand) -> bool:
@@ -53,9 +56,10 @@ def _transfers_file(request: SimpleCommand) -> bool:
     text = join_words(request)
     if text.startswith("wget "):
         return not re.search(r"--spider|/dev/null", text)
-    files = [word.text for operator, word in request.redirections if operator in {"<", ">", "1>"}]
-    is_redirected = request.operator in PIPES or any(file != "/dev/null" for file in files)
-    return is_redirected or re.search(_FILE_OPTION_PATTERN, text) is not None
+    for operator, target in request.redirections:
+        if operator in {"<", ">", "1>"} and target.text != "/dev/null":
+            return True
+    return request.operator in PIPES or re.search(_FILE_OPTION_PATTERN, text) is not None
 
 
 def is_lenient_curl(command: SimpleCommand) -> bool:

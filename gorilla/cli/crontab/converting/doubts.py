@@ -23,7 +23,7 @@ from gorilla.cli.crontab.reading.marks import (
 from gorilla.cli.crontab.reading.programs import find_bash_path, find_gorilla_path
 
 _LINE_RULES: Final = (
-    machine_rules.find_machine_guard,
+    machine_rules.find_differing_line_guard,
     machine_rules.find_false_test,
     exit_code_rules.find_background,
     exit_code_rules.find_hiding_fallback,
@@ -79,11 +79,11 @@ def parse_converted_lines(
 ) -> list[ConvertedLine]:
     """Take the converted ``lines`` apart; ``crontab`` has those in ``new`` without ``gorilla``."""
     originals = {line.number: line for line in crontab.jobs if line.number in new}
-    jobs = (
-        parse_converted_line(line, cron, find_bash(line), originals.get(number))
-        for number, line in lines.items()
-    )
-    return [job for job in jobs if job]
+    jobs = []
+    for number, line in lines.items():
+        if job := parse_converted_line(line, cron, find_bash(line), originals.get(number)):
+            jobs.append(job)
+    return jobs
 
 
 def judge_jobs(crontab: Crontab, jobs: Sequence[ConvertedLine]) -> list[Finding]:
@@ -114,10 +114,11 @@ def advise_once(doubts: Iterable[Finding], advised: Collection[int] = ()) -> lis
     kinds, seen = list[str](DoubtKind), set(advised)
     shown = []
     for doubt in sorted(doubts, key=lambda doubt: (doubt.line, kinds.index(doubt.kind))):
-        reason = re.split(r"[.;] ", doubt.text)[0]
-        shown.append(
-            Finding(doubt.line, "doubt", reason, doubt.kind) if doubt.line in seen else doubt
-        )
+        if doubt.line in seen:
+            reason = re.split(r"[.;] ", doubt.text)[0]
+            shown.append(Finding(doubt.line, "doubt", reason, doubt.kind))
+        else:
+            shown.append(doubt)
         seen.add(doubt.line)
     return shown
 
@@ -128,8 +129,10 @@ def note_lenient_curls(
     """Return one note for all converted ``lines`` whose curl ignores errors, at the first."""
     numbers = []
     for line in lines:
-        job = parse_converted_line(line, cron, bash="") if "curl" in line.command else None
-        if job and exit_code_rules.has_lenient_curl(job) and not is_accepted(crontab, line):
+        if "curl" not in line.command or is_accepted(crontab, line):
+            continue
+        job = parse_converted_line(line, cron, bash="")
+        if job and exit_code_rules.has_lenient_curl(job):
             numbers.append(line.number)
     if not numbers:
         return None
@@ -143,9 +146,9 @@ def note_lenient_curls(
     return Finding(first, "note", text, FindingKind.CURL)
 
 
-def differ_only_in_digest(one: str, other: str) -> bool:
+def differ_only_in_digest(name: str, other: str) -> bool:
     """Return whether two names from ``convert`` have the same prefix and program, but no more."""
-    (stem, digest), (other_stem, other_digest) = split_digest(one), split_digest(other)
+    (stem, digest), (other_stem, other_digest) = split_digest(name), split_digest(other)
     return stem == other_stem and digest != other_digest
 
 
@@ -190,22 +193,23 @@ def _find_idle_marks(crontab: Crontab, jobs: Sequence[ConvertedLine]) -> Iterato
                 f"the comment in line {number} has no effect: the mark is exactly `{mark}`, "
                 "directly above the line or at its end"
             )
-            is_local = mark == LOCAL_MARK
-            better = (
-                machine_rules.write_as_local(job)
-                if is_local
-                else append_mark(job.line, mark, job.cron)
-            )
+            if mark == LOCAL_MARK:
+                better = machine_rules.write_as_local(job)
+            else:
+                better = append_mark(job.line, mark, job.cron)
             yield job.build_doubt(DoubtKind.MARK, why, better)
 
 
 def _find_edits(crontab: Crontab, jobs: Sequence[ConvertedLine]) -> Iterator[Finding]:
     """A new line may be an edit of a converted line that is now a comment."""
     active = {job.name for job in jobs}
-    disabled = (re.match(r"\s*#.*gorilla'? cron ([\w@+:./-]+)", text) for text in crontab.lines)
-    former = {split_digest(one[1])[0]: one[1] for one in disabled if one and one[1] not in active}
+    former_by_stem = {}
+    for text in crontab.lines:
+        disabled = re.match(r"\s*#.*gorilla'? cron ([\w@+:./-]+)", text)
+        if disabled and disabled[1] not in active:
+            former_by_stem[split_digest(disabled[1])[0]] = disabled[1]
     for job in jobs:
-        name = former.get(split_digest(job.name)[0], "")
+        name = former_by_stem.get(split_digest(job.name)[0], "")
         if job.original and differ_only_in_digest(job.name, name):
             why = (
                 f"its new name {job.name} differs only in its digest from {name} in a comment. If "

@@ -38,38 +38,42 @@ def may_switch_user(text: str) -> bool:
 
 
 def find_log(line: CronLine, crons: Collection[Cron]) -> Log | None:
-    """Return the line's log, if all output of the whole job is certainly appended to that file."""
+    """Return the line's log, if all output of the whole job is certainly appended to that file.
+
+    For ``cd /srv && job >> job.log 2>&1``, the file is ``/srv/job.log``.
+    """
     text = line.shell_text(min(crons))
+    variables = {"HOME": "/home"}
     # Busybox passes on few variables, and supercronic passes their last values.
-    known = line.variables if all(cron.has_input for cron in crons) else {}
-    variables = {"HOME": "/home", **known}
+    if all(cron.has_input for cron in crons):
+        variables.update(line.variables)
     try:
         parsed = parse_shell_line(text, variables)
     except ShellSyntaxError:
         return None
-    words = (word.text for command in parsed.commands for word in command.words)
-    if any(map(may_switch_user, words)):
+    if any(may_switch_user(" ".join(command.texts)) for command in parsed.commands):
         return None
-    *earlier, last = parsed.commands
-    outputs = [one for one in last.redirections if one[0] != "<"]
+    last = parsed.commands[-1]
+    outputs = [(operator, target) for operator, target in last.redirections if operator != "<"]
     target = _find_appended_file(outputs, line.variables.get("SHELL", ""))
     if target is None or re.fullmatch(_STREAM_PATTERN, target.text):
         return None
     operator, first = outputs[0]
     job = text[: first.start].rstrip(" \t").removesuffix(operator).rstrip(" \t")
-    others = (*last.words, *(word for kind, word in last.redirections if kind == "<"))
-    if job.endswith("\\") or any(word.end > len(job) for word in others):
+    if job.endswith("\\") or _continues_after(last, len(job)):
         return None
-    directory = _find_directory(text, earlier, last, variables)
-    file = _read_path(text, target)
-    if directory is None or not file:
+    if not _logs_whole_job(text, parsed.commands, variables):
         return None
-    if not target.text.startswith("/") and directory:
-        # After a failed `cd X;`, the log would be elsewhere.
-        if any(one.operator != "&&" for one in earlier):
-            return None
-        file = f"{directory.rstrip('/')}/{file.removeprefix('./')}"
+    file = _locate_file(text, target, parsed.commands, variables)
+    if not file:
+        return None
     return Log(text[len(job) : parsed.end], _quote_path(file))
+
+
+def _continues_after(command: SimpleCommand, at: int) -> bool:
+    """Return whether an argument or an input follows the index, as in ``job >> log 2>&1 -v``."""
+    inputs = [target for operator, target in command.redirections if operator == "<"]
+    return any(word.end > at for word in (*command.words, *inputs))
 
 
 def _find_appended_file(outputs: Sequence[tuple[str, Word]], shell: str) -> Word | None:
@@ -77,54 +81,94 @@ def _find_appended_file(outputs: Sequence[tuple[str, Word]], shell: str) -> Word
     if not outputs:
         return None
     file = outputs[0][1]
-    spelling = " ".join(
-        f"{operator.removeprefix('1')} {'F' if word.text == file.text else word.text}"
-        for operator, word in outputs
-    )
-    if file.text == "/dev/null":
+    parts = []
+    for operator, target in outputs:
+        parts.append(operator.removeprefix("1"))
+        parts.append("F" if target.text == file.text else target.text)
+    spelling = " ".join(parts)
+    if file.text == "/dev/null":  # here, > is as good as >>
         spelling = re.sub(">+ F", ">> F", spelling).replace(">& F", "&>> F")
-    is_bash = shell.endswith("bash") and spelling in _BASH_SPELLINGS
-    return file if is_bash or spelling in _SPELLINGS else None
+    if spelling in _SPELLINGS:
+        return file
+    if spelling in _BASH_SPELLINGS and shell.endswith("bash"):
+        return file
+    return None
 
 
-def _find_directory(
-    text: str, earlier: Sequence[SimpleCommand], last: SimpleCommand, variables: Mapping[str, str]
-) -> str | None:
-    """Return the operand of the line's ``cd``, or ""; None if the log misses a part of the job."""
+def _logs_whole_job(
+    text: str, commands: Sequence[SimpleCommand], variables: Mapping[str, str]
+) -> bool:
+    """Return whether the redirections of the last command get all output of the line."""
+    *earlier, last = commands
     if not last.words:
-        is_one_group = bool(earlier) and all(one.level or one.operator == ")" for one in earlier)
-        return "" if is_one_group and not any(one.operator == "&" for one in earlier) else None
+        return _is_one_group(earlier)
+    if last.keywords or not all(map(_is_silent, earlier)):
+        return False
     # The errors of a substitution, and the output of bash's `time`, don't go to the log.
-    is_partial = last.program == "time" or any(
-        has_substitution(text[word.start : word.end]) for word in last.words
-    )
-    is_reassigned = any(word.text.partition("=")[0] in variables for word in last.assignments)
-    if is_partial or is_reassigned or last.keywords or not all(map(_is_silent, earlier)):
-        return None
-    changes = [one.words[1] for one in earlier if one.program == "cd"]
-    if not changes:
+    if last.program == "time":
+        return False
+    if any(has_substitution(text[word.start : word.end]) for word in last.words):
+        return False
+    # `DIR=/tmp job >> $DIR/log` sets a variable on which the path may depend.
+    return not any(word.text.partition("=")[0] in variables for word in last.assignments)
+
+
+def _is_one_group(commands: Sequence[SimpleCommand]) -> bool:
+    """Return whether one pair of brackets encloses the commands, with none in the background."""
+    for command in commands:
+        is_enclosed = command.level or command.operator == ")"
+        if not is_enclosed or command.operator == "&":
+            return False
+    return bool(commands)
+
+
+def _locate_file(
+    text: str, target: Word, commands: Sequence[SimpleCommand], variables: Mapping[str, str]
+) -> str:
+    """Return the log's path as it is before the line's ``cd``, or "" if that is uncertain."""
+    *earlier, last = commands
+    file = _read_path(text, target)
+    if not file or not last.words:
+        return file  # a group's log is opened before any cd in the group
+    operands = [command.words[1] for command in earlier if command.program == "cd"]
+    if not operands:
+        return file
+    directory = _read_directory(text, operands[0], variables)
+    if not directory or len(operands) > 1:
         return ""
-    is_plain = changes[0].text.startswith("/") or "CDPATH" not in variables
-    directory = _read_path(text, changes[0])
-    return (
-        directory if directory and is_plain and ".." not in directory and not changes[1:] else None
-    )
+    if target.text.startswith("/"):
+        return file
+    if any(command.operator != "&&" for command in earlier):
+        return ""  # after a failed `cd X;`, the log would be elsewhere
+    return f"{directory.rstrip('/')}/{file.removeprefix('./')}"
+
+
+def _read_directory(text: str, operand: Word, variables: Mapping[str, str]) -> str:
+    """Return the operand of ``cd``, or "" if ``cd`` may find it elsewhere than a path would."""
+    if "CDPATH" in variables and not operand.text.startswith("/"):
+        return ""
+    directory = _read_path(text, operand)
+    return "" if ".." in directory else directory
 
 
 def _is_silent(command: SimpleCommand) -> bool:
     """Return whether the command is a plain ``cd`` or ``sleep`` before the job's work."""
-    is_plain = not (command.keywords or command.redirections or command.assignments)
-    has_one_operand = len(command.words) == 2 and command.words[1].is_known  # noqa: PLR2004
-    is_waited_for = command.operator in {"&&", ";"}
-    return command.program in {"cd", "sleep"} and is_plain and has_one_operand and is_waited_for
+    if command.program not in {"cd", "sleep"} or command.operator not in {"&&", ";"}:
+        return False
+    if command.keywords or command.redirections or command.assignments:
+        return False
+    operands = command.words[1:]
+    return len(operands) == 1 and operands[0].is_known
 
 
 def _read_path(text: str, word: Word) -> str:
     """Return a path without its quotes, or "" unless it is the same on every machine and day."""
-    written = text[word.start : word.end]
-    quoted = re.fullmatch(r""""([^~].*)"|'([^~$]+)'""", written)
-    path = (quoted[1] or quoted[2]) if quoted else written
-    return path if word.is_known and word.text and re.fullmatch(_PATH_PATTERN, path) else ""
+    if not word.is_known or not word.text:
+        return ""
+    path = text[word.start : word.end]
+    if quoted := re.fullmatch(r""""([^~].*)"|'([^~$]+)'""", path):
+        path = quoted[1] or quoted[2]
+    return path if re.fullmatch(_PATH_PATTERN, path) else ""
 
 
 def _quote_path(path: str) -> str:

@@ -3,15 +3,15 @@
 import posixpath
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.converting.converted_lines import HOME, ConvertedLine
 from gorilla.cli.crontab.findings import DoubtKind, Finding
 from gorilla.cli.crontab.reading.job_names import TASK_RUNNERS, make_stem
-from gorilla.cli.crontab.reading.programs import SETUP_PROGRAMS, unwrap_programs
-from gorilla.cli.crontab.reading.shell_words import SimpleCommand
+from gorilla.cli.crontab.reading.programs import SETUP_PROGRAMS, skip_options, unwrap_programs
+from gorilla.cli.crontab.reading.shell_words import SimpleCommand, Word
 
 _CODE_OR_SETTING_PATTERN: Final = (
     r".*\.(?:(?:ba)?sh|php|phar|py|pl|rb|[cm]?[jt]s|jar|[Rr]|exe|conf|cfg|cnf|config|ini|ya?ml|toml"
@@ -68,18 +68,15 @@ def _propose_lock(path: str, jobs: Sequence[ConvertedLine]) -> Iterator[Finding]
 
 def find_shared_paths(jobs: Sequence[ConvertedLine]) -> Iterator[Finding]:
     """A file that one job writes is on another machine when the next job reads it."""
-    uses = [use for job in jobs for use in _list_uses(job)]
-    writers: dict[str, dict[int, _Use]] = defaultdict(dict)
+    uses: list[_Use] = []
+    for job in jobs:
+        uses += _list_uses(job)
+    writers = _index_writers(uses)
     readers: dict[str, dict[str, _Use]] = defaultdict(dict)
-    for use in uses:
-        for path in (use.path, posixpath.dirname(use.path)) if use.is_written else ():
-            writers[path].setdefault(use.job.line.number, use)
     for use in uses:
         if use.is_written or re.fullmatch(_COMMON_DIRECTORY_PATTERN, use.path):
             continue
-        earlier = (one for one in readers[use.path].values() if one.program != use.program)
-        partners = (one for group in (writers[use.path].values(), earlier) for one in group)
-        if other := next((one for one in partners if one.job is not use.job), None):
+        if other := _find_partner(use, writers[use.path].values(), readers[use.path].values()):
             why = (
                 f"it shares {_show(use.path)} with line {other.job.line.number}, which may have "
                 "run on another machine. Join the two commands with && in one line, unless all "
@@ -89,17 +86,40 @@ def find_shared_paths(jobs: Sequence[ConvertedLine]) -> Iterator[Finding]:
         readers[use.path].setdefault(use.program, use)
 
 
+def _index_writers(uses: Iterable[_Use]) -> defaultdict[str, dict[int, _Use]]:
+    """Return for each path the lines that write it, or write a file in it."""
+    writers: defaultdict[str, dict[int, _Use]] = defaultdict(dict)
+    for use in uses:
+        if use.is_written:
+            for path in (use.path, posixpath.dirname(use.path)):
+                writers[path].setdefault(use.job.line.number, use)
+    return writers
+
+
+def _find_partner(use: _Use, writers: Iterable[_Use], earlier: Iterable[_Use]) -> _Use | None:
+    """Return the use by another job that may have written what ``use`` reads."""
+    for writer in writers:
+        if writer.job is not use.job:
+            return writer
+    # `export /data/a` may write what `upload /data/a` reads. Two uses of one program are alike.
+    for other in earlier:
+        if other.job is not use.job and other.program != use.program:
+            return other
+    return None
+
+
 def _list_locks(job: ConvertedLine) -> set[str]:
     """Return the job's name, and its locks from ``--and``."""
-    words = [part for word in job.invocation.arguments for part in word.text.split("=", 1)]
+    words = []
+    for word in job.invocation.arguments:
+        words += word.text.split("=", 1)
     return {job.name, *(value for option, value in pairwise(words) if option == "--and")}
 
 
 def _list_commands(job: ConvertedLine) -> Iterator[tuple[SimpleCommand, str]]:
     """Yield each command of the job, with its working directory."""
     directory = HOME
-    inner = (command for one in job.list_inner_jobs() for command in one.work.commands)
-    for command in (*job.invocation.before, *_list_log_redirections(job), *inner):
+    for command in (*job.invocation.before, *_list_log_redirections(job), *job.list_all_commands()):
         if command.program == "cd" and command.arguments[1:]:
             directory = _resolve(directory, command.arguments[-1].text)
         yield command, directory
@@ -114,53 +134,70 @@ def _list_log_redirections(job: ConvertedLine) -> Iterator[SimpleCommand]:
 
 def _list_lock_files(job: ConvertedLine) -> Iterator[str]:
     for command, directory in _list_commands(job):
-        for program, *words in unwrap_programs(command.arguments):
-            if re.fullmatch(r"(?:.*/)?(?:flock|setlock|lckdo|lockf|lockrun)", program.text):
-                texts = (word.text.removeprefix("--lockfile=") for word in words)
-                file = next((one for one in texts if not re.fullmatch(r"-.*|[\d.]+", one)), "")
-                # `( flock 9; job ) 9> FILE` names the file in a redirection.
-                yield from [_resolve(directory, file)] if file else ()
+        for words in unwrap_programs(command.arguments):
+            if file := _find_lock_file(words):
+                yield _resolve(directory, file)
+        # `( flock 9; job ) 9> FILE` names the file in a redirection.
         for operator, target in command.redirections:
             if re.fullmatch(r"(?:[3-9]|\d\d+)>>?", operator):
                 yield _resolve(directory, target.text)
 
 
+def _find_lock_file(words: Sequence[Word]) -> str:
+    """Return the file of a command like ``flock -w 5 FILE job``, or ""."""
+    program, *arguments = words
+    if not re.fullmatch(r"(?:.*/)?(?:flock|setlock|lckdo|lockf|lockrun)", program.text):
+        return ""
+    for argument in arguments:
+        text = argument.text.removeprefix("--lockfile=")
+        if not re.fullmatch(r"-.*|[\d.]+", text):
+            return text
+    return ""
+
+
 def _list_uses(job: ConvertedLine) -> Iterator[_Use]:
     locks = set(_list_lock_files(job))
     for command, directory in _list_commands(job):
-        program, named = _list_named_paths(command)
-        redirected = [
-            (target.text, operator != "<")
-            for operator, target in command.redirections
-            if operator in {"<", ">", ">>", "1>", "1>>"}
-        ]
-        for text, is_written in (*named, *redirected):
+        program, arguments = _split_program(command)
+        for text, is_written in (*_list_named_paths(arguments), *_list_redirected_paths(command)):
             path = _resolve(directory, text)
             if path not in locks and not re.fullmatch(_CODE_OR_SETTING_PATTERN, path):
                 yield _Use(job, path, program, is_written)
 
 
-def _list_named_paths(command: SimpleCommand) -> tuple[str, list[tuple[str, bool]]]:
-    """Return the command's program or script, and each path that it names, and may write."""
+def _split_program(command: SimpleCommand) -> tuple[str, list[str]]:
+    """Return the program or script with its arguments; nothing for a command that uses no data."""
     if command.program in SETUP_PROGRAMS | {"echo", "mkdir", "printf"}:
         return "", []
     *_, words = unwrap_programs(command.arguments)
-    program, *texts = (word.text for word in words)
+    program, *arguments = (word.text for word in words)
     if re.fullmatch(_INTERPRETER_PATTERN, posixpath.basename(program)):
-        at = next((at for at, text in enumerate(texts) if not text.startswith("-")), len(texts))
-        program, texts = "".join(texts[at : at + 1]), texts[at + 1 :]
-    parts = [part for text in texts for part in re.split(r"(?<=[\w-])=", text, maxsplit=1)]
-    return program, [
-        (text, re.fullmatch(_OUTPUT_OPTION_PATTERN, option) is not None)
-        for option, text in pairwise(["", *parts])
-        if _is_data_path(text) and not re.fullmatch(_SETTING_OPTION_PATTERN, option)
-    ]
+        program, *arguments = skip_options(arguments) or [""]
+    return program, arguments
+
+
+def _list_named_paths(arguments: Sequence[str]) -> Iterator[tuple[str, bool]]:
+    """Yield each path of data among the arguments, and whether it follows an option like ``-o``."""
+    parts = []
+    for argument in arguments:
+        parts += re.split(r"(?<=[\w-])=", argument, maxsplit=1)
+    for option, text in pairwise(["", *parts]):
+        if _is_data_path(text) and not re.fullmatch(_SETTING_OPTION_PATTERN, option):
+            yield text, re.fullmatch(_OUTPUT_OPTION_PATTERN, option) is not None
+
+
+def _list_redirected_paths(command: SimpleCommand) -> Iterator[tuple[str, bool]]:
+    """Yield the files of the standard input and output, and whether each is written."""
+    for operator, target in command.redirections:
+        if operator in {"<", ">", ">>", "1>", "1>>"}:
+            yield target.text, operator != "<"
 
 
 def _is_data_path(text: str) -> bool:
+    if posixpath.basename(text) in TASK_RUNNERS:
+        return False
     is_path = re.match(r"/|\.\.?/|\$\{?\w+\}?/|[\w.-]+/(?:\S*\.\w+)?$", text)
-    is_runner = posixpath.basename(text) in TASK_RUNNERS
-    return bool(is_path or re.fullmatch(_FILE_NAME_PATTERN, text)) and not is_runner
+    return bool(is_path or re.fullmatch(_FILE_NAME_PATTERN, text))
 
 
 def _resolve(directory: str, text: str) -> str:

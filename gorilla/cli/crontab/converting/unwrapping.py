@@ -94,7 +94,7 @@ def _unwrap_text(text: str, invocation: Invocation, line: CronLine) -> str:
 def remove_invocation(text: str, invocation: Invocation, line: CronLine) -> str:
     """Return the shell text with the job's work in gorilla's place, or raise InexactError."""
     last = invocation.arguments[-1]
-    own_end = max([last.end, *(target.end for _, target in invocation.own.redirections)])
+    own_end = max(word.end for word in (last, *invocation.own.targets))
     # The log comes last, because the other redirections never applied to the job's output.
     redirections = text[last.end : own_end] + _write_log(text, invocation)
     before, after = text[: invocation.program.start], redirections + text[own_end:]
@@ -102,8 +102,9 @@ def remove_invocation(text: str, invocation: Invocation, line: CronLine) -> str:
         work = _write_shell_line(text, invocation, line.variables, before=before, after=after)
     else:
         first = invocation.command[0]
-        is_shadowed = first.text in _SHADOWED_PROGRAMS and not _list_wrappers(invocation)
-        work = ("env " if is_shadowed else "") + text[first.start : last.end]
+        work = text[first.start : last.end]
+        if first.text in _SHADOWED_PROGRAMS and not _list_wrappers(invocation):
+            work = f"env {work}"
     return before + work + after
 
 
@@ -119,9 +120,10 @@ def _require_plain_arguments(text: str, invocation: Invocation) -> None:
     if invocation.command:
         first = invocation.command[0]
         is_separated = invocation.arguments[invocation.arguments.index(first) - 1].text == "--"
-        if not (is_separated or (first.is_known and invocation.name.is_known)):
+        are_words_known = first.is_known and invocation.name.is_known
+        if not (is_separated or are_words_known):
             raise InexactError("a variable hides where its command begins; put -- before that")
-    for _, target in invocation.own.redirections:
+    for target in invocation.own.targets:
         if target.start < invocation.arguments[-1].end:
             raise InexactError(f"{text[target.start : target.end]} is redirected before its end")
 
@@ -178,27 +180,43 @@ def _read_value(text: str, value: Word) -> str:
 def _write_shell_line(
     text: str, invocation: Invocation, variables: Mapping[str, str], *, before: str, after: str
 ) -> str:
-    """Return the value of ``-c`` in the plainest form that works between the given texts."""
+    """Return the value of ``-c`` in the plainest form that works between the given texts.
+
+    The forms are ``a; b``, then ``( a; b )``, and then ``/bin/sh -c 'a; b'``.
+    """
     assert invocation.line is not None
     argument, work = _read_value(text, invocation.line), invocation.line.text.lstrip(" \t")
     in_new_shell = f"{shell_quote(variables.get('SHELL') or DEFAULT_SHELL)} -c {argument}"
-    has_prefix = invocation.own.words[0] != invocation.program
-    if has_prefix or not re.fullmatch(_LITERAL_PATTERN, argument) or work.startswith("-"):
+    if _needs_new_shell(invocation, argument, work):
         return in_new_shell
     try:
         parsed = parse_shell_line(work, {})
     except ShellSyntaxError:
         return in_new_shell
-    # A last backslash would escape what follows, and a comment would hide it.
-    is_open = work.endswith("\\") and (len(work) - len(work.rstrip("\\"))) % 2 == 1
-    if is_open or not parsed.end or any(map(_changes_shell, invocation.before)):
-        return in_new_shell
-    if not before.strip() and after.lstrip()[:1] in {"", "#"}:
+    if not parsed.end:
+        return in_new_shell  # the work has no command
+    is_whole_line = not before.strip() and after.lstrip()[:1] in {"", "#"}
+    if is_whole_line:
         return work
-    if work[parsed.end :].strip() or re.search(r"\$\{?[?$!]", work):
+    # A comment would hide what follows, and $?, $$ and $! would be those of the outer shell.
+    has_comment = work[parsed.end :].strip()
+    if has_comment or re.search(r"\$\{?[?$!]", work):
         return in_new_shell
-    is_simple = len(parsed.commands) == 1 and _is_plain_program(work, parsed.commands[0])
-    return work if is_simple else f"( {work} )"  # bash reads (( as arithmetic
+    if len(parsed.commands) == 1 and _is_plain_program(work, parsed.commands[0]):
+        return work
+    return f"( {work} )"  # bash reads (( as arithmetic
+
+
+def _needs_new_shell(invocation: Invocation, argument: str, work: str) -> bool:
+    """Return whether the line's own shell would run the work otherwise than gorilla's shell did."""
+    if invocation.own.words[0] != invocation.program:
+        return True  # a wrapper or an assignment before gorilla applies to the whole work
+    if not re.fullmatch(_LITERAL_PATTERN, argument) or work.startswith("-"):
+        return True
+    last_backslashes = len(work) - len(work.rstrip("\\"))
+    if last_backslashes % 2 == 1:
+        return True  # it would escape what follows
+    return any(map(_changes_shell, invocation.before))
 
 
 def _changes_shell(command: SimpleCommand) -> bool:

@@ -20,6 +20,7 @@ from gorilla.cli.crontab.reading.shell_words import (
     ShellLine,
     ShellSyntaxError,
     SimpleCommand,
+    list_joint_redirections,
     parse_shell_line,
     quote_line,
 )
@@ -57,9 +58,13 @@ class LineWrapper:
         self._crons = crons
         self._find_gorilla = find_gorilla
         self._choose_options = choose_options
-        found = {line.number: find_invocations(line) for line in crontab.jobs}
-        self._invoking = {number for number, invocations in found.items() if invocations}
-        self._taken = {one.name.text for line in found.values() for one in line if one.name}
+        self._invoking: set[int] = set()
+        self._taken: set[str] = set()
+        for line in crontab.jobs:
+            for invocation in find_invocations(line):
+                self._invoking.add(line.number)
+                if invocation.name:
+                    self._taken.add(invocation.name.text)
         self._repeats: Counter[str] = Counter()
 
     def uses_gorilla(self, line: CronLine) -> bool:
@@ -67,19 +72,13 @@ class LineWrapper:
 
     def wrap(self, line: CronLine) -> CronLine:
         """Return the converted line, or raise UnconvertibleError."""
+        _require_convertible(line)
         job, rest = _split_job(line, self._crons)
-        text = line.shell_text(min(self._crons))
-        commands = _parse_job(line, text).commands
-        proposed = propose_name(
-            self._prefix, line.user, job + rest * rest.startswith("%"), commands
-        )
-        name = self._find_free_name(proposed)
-        # Otherwise the lock would be released while the work goes on.
-        options = ["--wait-all"] if _runs_in_background(line, commands) else []
-        if self._choose_options:
-            guard = find_line_guard(commands)
-            has_line_guard = guard is not None and guard.may_differ
-            options += map(shell_quote, self._choose_options(NewJob(line, name, has_line_guard)))
+        commands = _parse_job(line, line.shell_text(min(self._crons))).commands
+        # The input is a part of the job, and so of its name. A comment is not.
+        named_text = job + rest if rest.startswith("%") else job
+        name = self._find_free_name(propose_name(self._prefix, line.user, named_text, commands))
+        options = self._list_options(line, name, commands)
         start = " ".join([self._find_gorilla(line), "cron", name, *options])
         command = f"{start} -c {quote_line(job)}{rest}"
         bytes_max = min(cron.command_bytes_max for cron in self._crons)
@@ -87,10 +86,23 @@ class LineWrapper:
             work = quote_line(job.removesuffix(log.redirection))
             logging = f"{start} --log {log.file} -c {work}{rest}"
             # The log's path can repeat the directory of a `cd`.
-            command = logging if count_bytes(logging) <= bytes_max else command
+            if count_bytes(logging) <= bytes_max:
+                command = logging
         _require_length(command, bytes_max)
         self._taken.add(name)
         return line._replace(command=command)
+
+    def _list_options(
+        self, line: CronLine, name: str, commands: Sequence[SimpleCommand]
+    ) -> list[str]:
+        options = []
+        if _runs_in_background(line, commands):
+            options.append("--wait-all")  # or the lock would be released while the work goes on
+        if self._choose_options:
+            line_guard = find_line_guard(commands)
+            has_line_guard = line_guard is not None and line_guard.may_differ
+            options += map(shell_quote, self._choose_options(NewJob(line, name, has_line_guard)))
+        return options
 
     def _find_free_name(self, proposed: str) -> str:
         while True:
@@ -111,28 +123,31 @@ def _parse_job(line: CronLine, text: str) -> ShellLine:
         return parse_shell_line(text, {})
 
 
-def _split_job(line: CronLine, crons: Collection[Cron]) -> tuple[str, str]:
-    """Return the part of the command that goes between the quotes, and the rest, as written."""
+def _require_convertible(line: CronLine) -> None:
+    """Raise UnconvertibleError if the line can't be converted for any daemon."""
     if line.schedule == "@reboot":
         raise UnconvertibleError("@reboot belongs to each machine, and has no due times")
     try:
         expand_schedule(line.schedule)
     except ValueError as error:
         raise UnconvertibleError(str(error)) from None
+    if line.has_more_fields:
+        raise UnconvertibleError("it has more than five time fields")
+    if line.command.startswith("-"):
+        raise UnconvertibleError("its command begins with an option of cron")
+    if line.command.endswith("\\"):
+        raise UnconvertibleError(
+            "it ends with a backslash, which only busybox reads as a continuation"
+        )
     shell = line.variables.get("SHELL", DEFAULT_SHELL)
-    reasons = {
-        "it has more than five time fields": line.has_more_fields,
-        "its command begins with an option of cron": line.command.startswith("-"),
-        "it ends with a backslash, which only busybox reads as a continuation": (
-            line.command.endswith("\\")
-        ),
-        f"SHELL={shell} may have other rules for quotes": not re.fullmatch(SHELL_PATTERN, shell),
-        f"PYTHONHOME can keep gorilla from starting; {PYTHON_REMEDY}": (
-            line.variables.get("PYTHONHOME")
-        ),
-    }
-    if reason := next((reason for reason, applies in reasons.items() if applies), None):
-        raise UnconvertibleError(reason)
+    if not re.fullmatch(SHELL_PATTERN, shell):
+        raise UnconvertibleError(f"SHELL={shell} may have other rules for quotes")
+    if line.variables.get("PYTHONHOME"):
+        raise UnconvertibleError(f"PYTHONHOME can keep gorilla from starting; {PYTHON_REMEDY}")
+
+
+def _split_job(line: CronLine, crons: Collection[Cron]) -> tuple[str, str]:
+    """Return the part of the command that goes between the quotes, and the rest, as written."""
     cuts = {_find_cut(line, cron) for cron in crons}
     if len(cuts) > 1:
         raise UnconvertibleError(
@@ -152,8 +167,7 @@ def _find_cut(line: CronLine, cron: Cron) -> int | str:
     try:
         end = _parse_job(line, text).end
     except ShellSyntaxError as error:
-        cause = f"cron ends its command at the first {rest[0]}, which leaves" if rest else "it has"
-        return f"{cause} {error}" + ("; write \\% instead" if rest.startswith("%") else "")
+        return _explain_syntax_error(error, rest)
     if not end:
         return "it has no command"
     if "#" in text[end:] and re.search(r"\$'|\bcase\b", text[:end]):
@@ -161,6 +175,14 @@ def _find_cut(line: CronLine, cron: Cron) -> int | str:
     # Unescaping moves a comment, but changes neither the number of # nor the blanks before it.
     comment_at = len("#".join(written.split("#")[: text[:end].count("#") + 1]))
     return comment_at - len(text[end:].partition("#")[0])
+
+
+def _explain_syntax_error(error: ShellSyntaxError, rest: str) -> str:
+    """``rest`` is what cron has cut off, which is the usual cause, as in ``$(date +%F)``."""
+    if not rest:
+        return f"it has {error}"
+    cause = f"cron ends its command at the first {rest[0]}, which leaves {error}"
+    return f"{cause}; write \\% instead" if rest.startswith("%") else cause
 
 
 def _require_length(command: str, bytes_max: int) -> None:
@@ -173,10 +195,9 @@ def _require_length(command: str, bytes_max: int) -> None:
 
 
 def _runs_in_background(line: CronLine, commands: Sequence[SimpleCommand]) -> bool:
+    if any(command.operator == "&" for command in commands):
+        return True
+    if line.variables.get("SHELL", "").endswith(("bash", "zsh")):
+        return False
     # For dash, the usual /bin/sh, `job &> log` is `job & > log`.
-    knows_both_streams = line.variables.get("SHELL", "").endswith(("bash", "zsh"))
-    return any(
-        command.operator == "&"
-        or (not knows_both_streams and any(one[0][0] == "&" for one in command.redirections))
-        for command in commands
-    )
+    return bool(list_joint_redirections(commands))

@@ -51,13 +51,18 @@ def find_daemon() -> Daemon:
     number = _read_file(_PID_FILE).strip()
     if number.isdigit() and (name := _read_daemon_name(int(number))):
         return Daemon(_identify_cron(name, int(number)), int(number))
-    return Daemon(None if has_own_file else _identify_cron("cron") or _identify_cron("crond"))
+    if has_own_file:
+        return Daemon()
+    return Daemon(_identify_cron("cron") or _identify_cron("crond"))
 
 
 def find_program(name: str) -> str | None:
     """Return the path of a program, also if cron's short ``PATH`` lacks it."""
-    paths = (f"{folder}/{name}" for folder in (*os.get_exec_path(), *_SYSTEM_DIRECTORIES))
-    return next((path for path in paths if os.access(path, os.X_OK)), None)
+    for folder in (*os.get_exec_path(), *_SYSTEM_DIRECTORIES):
+        path = f"{folder}/{name}"
+        if os.access(path, os.X_OK):
+            return path
+    return None
 
 
 def find_zone(daemon: Daemon, variables: Mapping[str, str]) -> str | None:
@@ -77,25 +82,46 @@ def find_zone(daemon: Daemon, variables: Mapping[str, str]) -> str | None:
     cron, stated = daemon.cron, variables.get("CRON_TZ")
     if stated and cron in {Cron.CRONIE, Cron.SUPERCRONIC}:
         return name_zone(stated)
-    doubts = {"CRON_TZ": stated} if stated and cron is None else {}
+    own = _read_daemon_tz(daemon, variables)
+    if stated and cron is None:
+        _require_same_zone("CRON_TZ", stated, own.certain)
+    if own.possible is not None:
+        _require_same_zone("TZ", own.possible, own.certain)
+    if own.certain is None:
+        return None
+    return name_zone(own.certain)
+
+
+class _DaemonTz(NamedTuple):
+    """The value of ``TZ`` that a daemon is known to have, or else one that it may have."""
+
+    certain: str | None = None
+    possible: str | None = None
+
+
+def _read_daemon_tz(daemon: Daemon, variables: Mapping[str, str]) -> _DaemonTz:
     if environment := _read_file(f"/proc/{daemon.pid}/environ"):
-        entries = os.fsdecode(environment).split("\0")
-        own = next((entry[3:] for entry in entries if entry.startswith("TZ=")), None)
-    elif cron in {Cron.DEBIAN, Cron.CRONIE}:
-        own = None  # their jobs inherit nothing, so our TZ is not theirs
-    elif "TZ" in variables and cron is not Cron.BUSYBOX:
-        own, doubts["TZ"] = None, variables["TZ"]
-    elif daemon.is_bypassed and "TZ" in os.environ and not os.environ.get(CRONTAB_VARIABLE):
-        own, doubts["TZ"] = None, os.environ["TZ"]
-    else:
-        own = os.environ.get("TZ")
-    for name, value in doubts.items():
-        if name_zone(value) != (other := name_zone(own)):
-            raise CommandError(
-                f"It is unknown whether this cron starts jobs by {name}={value} or in {other}. "
-                "Add --time-zone with the right one."
-            )
-    return None if own is None else name_zone(own)
+        for entry in os.fsdecode(environment).split("\0"):
+            if entry.startswith("TZ="):
+                return _DaemonTz(certain=entry.removeprefix("TZ="))
+        return _DaemonTz()
+    if daemon.cron in {Cron.DEBIAN, Cron.CRONIE}:
+        return _DaemonTz()  # their jobs inherit nothing, so our TZ is not theirs
+    if "TZ" in variables and daemon.cron is not Cron.BUSYBOX:
+        return _DaemonTz(possible=variables["TZ"])  # it hides the TZ that we would inherit
+    if daemon.is_bypassed and not os.environ.get(CRONTAB_VARIABLE):
+        return _DaemonTz(possible=os.environ.get("TZ"))  # it may be only the person's
+    return _DaemonTz(certain=os.environ.get("TZ"))
+
+
+def _require_same_zone(name: str, value: str, daemon_tz: str | None) -> None:
+    """Raise CommandError if it matters whether the daemon follows the variable ``name``."""
+    zone, other = name_zone(value), name_zone(daemon_tz)
+    if zone != other:
+        raise CommandError(
+            f"It is unknown whether this cron starts jobs by {name}={value} or in {other}. "
+            "Add --time-zone with the right one."
+        )
 
 
 def name_zone(variable: str | None) -> str:
@@ -117,8 +143,10 @@ def name_zone(variable: str | None) -> str:
 
 
 def _set_zone_variable(value: str | None) -> None:
-    os.environ.pop("TZ", None)
-    os.environ.update({} if value is None else {"TZ": value})
+    if value is None:
+        os.environ.pop("TZ", None)
+    else:
+        os.environ["TZ"] = value
     time.tzset()
 
 
@@ -139,7 +167,9 @@ def _read_daemon_name(pid: int) -> str:
     name = words[0].rpartition("/")[2]
     if name in {"cron", "crond"} or name.startswith("supercronic"):
         return name
-    return name if name == "busybox" and words[1:2] == ["crond"] else ""
+    if name == "busybox" and words[1:2] == ["crond"]:
+        return name
+    return ""
 
 
 def _identify_cron(name: str, pid: int = 0) -> Cron | None:
@@ -153,7 +183,9 @@ def _identify_cron(name: str, pid: int = 0) -> Cron | None:
     if Path(path).resolve().name.startswith("busybox"):
         return Cron.BUSYBOX
     program = _read_file(path)
-    return Cron.CRONIE if b"CRON_TZ" in program else Cron.DEBIAN if program else None
+    if not program:
+        return None
+    return Cron.CRONIE if b"CRON_TZ" in program else Cron.DEBIAN
 
 
 def _read_file(path: str) -> bytes:

@@ -63,7 +63,10 @@ class Invocation(NamedTuple):
     @property
     def line(self) -> Word | None:
         """The value of ``-c``."""
-        return next((self.options[name] for name in LINE_OPTIONS if name in self.options), None)
+        for name in LINE_OPTIONS:
+            if name in self.options:
+                return self.options[name]
+        return None
 
     @property
     def work_words(self) -> tuple[Word, ...]:
@@ -88,16 +91,21 @@ def find_invocations(
 
     """
     variables = line.variables if environment is None else environment
-    for reader in [cron] if cron else [Cron.DEBIAN, Cron.SUPERCRONIC]:
-        text = line.shell_text(reader)
-        with suppress(ShellSyntaxError):
-            return [
-                one._replace(
-                    corrected=one.corrected and line.with_shell_text(one.corrected, reader)
-                )
-                for one in _find_in_text(text, variables)
-            ]
+    readers = [cron] if cron else [Cron.DEBIAN, Cron.SUPERCRONIC]
+    for reader in readers:
+        try:
+            found = list(_find_in_text(line.shell_text(reader), variables))
+        except ShellSyntaxError:
+            continue
+        return [_complete_correction(invocation, line, reader) for invocation in found]
     return []
+
+
+def _complete_correction(invocation: Invocation, line: CronLine, cron: Cron) -> Invocation:
+    """Turn the corrected shell text, if there is one, into a whole crontab line."""
+    if not invocation.corrected:
+        return invocation
+    return invocation._replace(corrected=line.with_shell_text(invocation.corrected, cron))
 
 
 def may_use_gorilla(line: CronLine) -> bool:
@@ -129,17 +137,23 @@ def find_notifier(
     is unknown for ``$(which gorilla)``. A notifier in the argument of ``sh -c`` is not returned.
     """
     variables = line.variables if environment is None else environment
-    with suppress(ShellSyntaxError):
+    try:
         commands = parse_shell_line(line.shell_text(cron or Cron.DEBIAN), variables).commands
-        for index, own in enumerate(commands):
-            for at, word in enumerate(() if own.program in _PRINTING_PROGRAMS else own.words):
-                arguments = own.words[at + 1 :]
-                is_program = _is_gorilla(word) or (not word.is_known and word in own.arguments[:1])
-                if is_program and _names_notifier(arguments):
-                    return Invocation(
-                        word, "notify", None, {}, arguments, (), commands[:index], own
-                    )
+    except ShellSyntaxError:
+        return None
+    for index, own in enumerate(commands):
+        if own.program in _PRINTING_PROGRAMS:
+            continue
+        for at, word in enumerate(own.words):
+            arguments = own.words[at + 1 :]
+            if _may_be_gorilla(word, own) and _names_notifier(arguments):
+                return Invocation(word, "notify", None, {}, arguments, (), commands[:index], own)
     return None
+
+
+def _may_be_gorilla(word: Word, command: SimpleCommand) -> bool:
+    is_unknown_program = not word.is_known and word in command.arguments[:1]
+    return is_unknown_program or _is_gorilla(word)
 
 
 def _names_notifier(arguments: Sequence[Word]) -> bool:
@@ -154,15 +168,17 @@ def _find_in_text(text: str, variables: Mapping[str, str]) -> Iterator[Invocatio
     for at, command in enumerate(parsed.commands):
         if command.program in _PRINTING_PROGRAMS:
             continue
-        if found := _parse_invocation(command, parsed.commands[:at]):
-            outside = _find_outside(parsed.commands[at:])
-            corrected = outside and _move_inside(text, parsed, found)
-            yield found._replace(outside=outside, corrected=corrected)
+        before = parsed.commands[:at]
+        if found := _parse_invocation(command, before):
+            if outside := _find_outside(parsed.commands[at:]):
+                found = found._replace(outside=outside, corrected=_move_inside(text, parsed, found))
+            yield found
             continue
-        for one in _find_nested(command, text, variables):
-            outside = one.outside or _find_outside(parsed.commands[at:])
-            before = parsed.commands[:at] + one.before
-            yield one._replace(before=before, outside=outside, corrected="", is_nested=True)
+        for nested in _find_nested(command, text, variables):
+            outside = nested.outside or _find_outside(parsed.commands[at:])
+            yield nested._replace(
+                before=before + nested.before, outside=outside, corrected="", is_nested=True
+            )
 
 
 def _find_nested(
@@ -170,10 +186,12 @@ def _find_nested(
 ) -> Iterator[Invocation]:
     """Search the argument of ``sh -c``, ``flock -c`` or ``su -c``, which is a line of its own."""
     for option, word in zip(command.words, command.words[1:], strict=False):
-        is_line = re.fullmatch("-[a-z]*c", option.text) and len(word.text) < len(text)
-        if is_line and "gorilla" in word.text:
-            with suppress(ShellSyntaxError):
-                yield from _find_in_text(word.text, variables)
+        if not re.fullmatch("-[a-z]*c", option.text) or "gorilla" not in word.text:
+            continue
+        if len(word.text) >= len(text):
+            continue  # a variable that expands to its own line would recurse forever
+        with suppress(ShellSyntaxError):
+            yield from _find_in_text(word.text, variables)
 
 
 def _parse_invocation(own: SimpleCommand, before: tuple[SimpleCommand, ...]) -> Invocation | None:
@@ -213,42 +231,66 @@ def _split_arguments(
 
 
 def _find_outside(commands: Sequence[SimpleCommand]) -> str:
-    """Return what follows the first command and would also act after a skipped run, or ""."""
+    """Return what follows the first command and would also act after a skipped run, or "".
+
+    That is ``&&`` in ``gorilla … && upload``, and ``> log`` in ``gorilla … > log``. A skipped run
+    exits with 0, so the pipeline in ``gorilla … || echo failed | mail`` does not run then.
+    """
     depth, operator, is_fallback = commands[0].depth, "", False
     for command in commands:
         if operator and command.words:
             return operator
         if not is_fallback and (truncation := find_truncation(command)):
             return truncation
-        # A skipped run exits with 0, so the pipeline after || does not run then.
         depth = min(depth, command.depth)
         if command.depth > depth or command.operator in {"(", ")"}:
-            continue
-        is_fallback = command.operator == "||" or (is_fallback and command.operator[:1] == "|")
+            continue  # a group counts as one command
+        continues_fallback = is_fallback and command.operator.startswith("|")
+        is_fallback = command.operator == "||" or continues_fallback
         operator = "" if is_fallback else command.operator
     return ""
 
 
 def find_truncation(command: SimpleCommand) -> str:
     """Return the first redirection that empties a file, or ""."""
-    for redirection, target in command.redirections:
-        streams = rf"{_STREAM_PATTERN}|\d+|-" if redirection.endswith("&") else _STREAM_PATTERN
-        is_stream = re.fullmatch(streams, target.text)
-        if re.fullmatch(_TRUNCATING_PATTERN, redirection) and not is_stream:
-            return f"{redirection} {target.text}"
+    for operator, target in command.redirections:
+        if re.fullmatch(_TRUNCATING_PATTERN, operator) and not _is_stream(operator, target):
+            return f"{operator} {target.text}"
     return ""
 
 
+def _is_stream(operator: str, target: Word) -> bool:
+    """Return whether a redirection leads to no file, as in ``> /dev/null`` and ``2>&1``."""
+    if operator.endswith("&") and re.fullmatch(r"\d+|-", target.text):
+        return True
+    return re.fullmatch(_STREAM_PATTERN, target.text) is not None
+
+
 def _move_inside(text: str, parsed: ShellLine, found: Invocation) -> str:
-    """Return ``text`` with everything after the invocation's command inside ``-c``, or ""."""
-    inner = found.command or ((found.line,) if found.line else ())
-    is_compound = found.own.depth or re.search(r"\b(?:then|do|in)\s", text[: found.program.start])
-    if is_compound or not inner or inner[-1] != found.arguments[-1]:
+    """Return ``text`` with everything after the invocation's command inside ``-c``, or "".
+
+    ``gorilla cron a -- dump | gzip`` becomes ``gorilla cron a -c 'dump | gzip'``.
+    """
+    inner = found.command or found.work_words
+    if not inner or inner[-1] != found.arguments[-1]:
         return ""
-    if any(target.start < inner[0].start for _, target in found.own.redirections):
+    if _is_in_compound_command(text, found):
         return ""
-    head = re.sub(r"[ \t]+(?:(?:--|-c|--command)[ \t]+)?$", "", text[: inner[0].start])
-    job = text[inner[0].start : inner[-1].end] if found.command else inner[0].text
-    if not found.command and re.search("[;&|]", job):
-        job = f"({job})"
-    return f"{head} -c {quote_line(job + text[inner[-1].end : parsed.end])}{text[parsed.end :]}"
+    start, end = inner[0].start, inner[-1].end
+    if any(target.start < start for target in found.own.targets):
+        return ""
+    if found.command:
+        job = text[start:end]
+    elif re.search("[;&|]", inner[0].text):
+        job = f"({inner[0].text})"
+    else:
+        job = inner[0].text
+    head = re.sub(r"[ \t]+(?:(?:--|-c|--command)[ \t]+)?$", "", text[:start])
+    return f"{head} -c {quote_line(job + text[end : parsed.end])}{text[parsed.end :]}"
+
+
+def _is_in_compound_command(text: str, invocation: Invocation) -> bool:
+    """Return whether the invocation is in brackets, a conditional or a loop."""
+    if invocation.own.depth:
+        return True
+    return re.search(r"\b(?:then|do|in)\s", text[: invocation.program.start]) is not None

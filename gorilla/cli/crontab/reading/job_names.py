@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from gorilla.cli.crontab.reading.programs import SETUP_PROGRAMS, unwrap_programs
+from gorilla.cli.crontab.reading.programs import SETUP_PROGRAMS, skip_options, unwrap_programs
 from gorilla.cli.crontab.reading.shell_words import (
     ShellSyntaxError,
     SimpleCommand,
@@ -60,10 +60,15 @@ def _name_work(commands: Sequence[SimpleCommand]) -> str:
 
 def _describe_work(commands: Sequence[SimpleCommand]) -> str:
     """Return the name of the main program or script. Other arguments may be secrets."""
-    work = next((one for one in commands if one.program not in SETUP_PROGRAMS), None)
-    if work is None:
-        return ""
-    *_, words = unwrap_programs(work.arguments)
+    for command in commands:
+        if command.program not in SETUP_PROGRAMS:
+            return _describe_command(command)
+    return ""
+
+
+def _describe_command(command: SimpleCommand) -> str:
+    """Return "backup" for ``nice bash /srv/backup.sh``, and "mail" for ``php artisan mail``."""
+    *_, words = unwrap_programs(command.arguments)
     program, *arguments = (word.text for word in words)
     program = program.rpartition("/")[2]
     if re.fullmatch(f"{SHELL_PATTERN}|flock", program) and "-c" in arguments[:-1]:
@@ -71,11 +76,18 @@ def _describe_work(commands: Sequence[SimpleCommand]) -> str:
             inner = arguments[arguments.index("-c") + 1]
             return _describe_work(parse_shell_line(inner, {}, knows_bash=False).commands)
     if re.fullmatch(_INTERPRETER_PATTERN, program):
-        at = next((at for at, text in enumerate(arguments) if not text.startswith("-")), None)
-        script = "" if at is None else arguments[at]
-        if re.fullmatch(_SCRIPT_PATTERN, script) or script.rpartition("/")[2] in TASK_RUNNERS:
-            program, arguments = script.rpartition("/")[2], arguments[(at or 0) + 1 :]
+        operands = skip_options(arguments)
+        if operands and _is_script(operands[0]):
+            program, arguments = operands[0].rpartition("/")[2], operands[1:]
     program = re.sub(f"^{_SCRIPT_PATTERN}$", r"\1", program)
-    if program in TASK_RUNNERS and arguments and re.fullmatch("[a-z][a-z_:-]*", arguments[0]):
+    if program in TASK_RUNNERS and _begins_with_task(arguments):
         return arguments[0]
     return program if re.fullmatch(r"[$\w.+\[-]+", program) else ""
+
+
+def _is_script(path: str) -> bool:
+    return bool(re.fullmatch(_SCRIPT_PATTERN, path)) or path.rpartition("/")[2] in TASK_RUNNERS
+
+
+def _begins_with_task(arguments: Sequence[str]) -> bool:
+    return bool(arguments and re.fullmatch("[a-z][a-z_:-]*", arguments[0]))

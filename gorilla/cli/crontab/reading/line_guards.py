@@ -53,18 +53,32 @@ def find_line_guard(commands: Sequence[SimpleCommand]) -> LineGuard | None:
     elif commands[start].program == "case":
         end = work_at = start + 1
     else:
-        end = _skip_tests(commands, start) or _skip_quiet_exit_condition(commands, start)
-        work_at = end + (commands[end].program == "exit")
-    if end <= start or not any(one.words for one in commands[work_at:]):
+        end = work_at = _skip_tests(commands, start) or _skip_quiet_exit_condition(commands, start)
+        if commands[end].program == "exit":
+            work_at += 1
+    if end <= start or not has_words(commands[work_at:]):
         return None
     tests = commands[start:end]
-    condition = " ".join(f"{join_words(one)} {one.operator}" for one in tests).rstrip("&|;) ")
-    fails_when_false = tests[-1].operator == "&&" and all(
-        one.level > tests[-1].level or one.operator in {"&&", "|", "(", ")"}
-        for one in commands[end:-1]
-    )
+    condition = " ".join(f"{join_words(test)} {test.operator}" for test in tests).rstrip("&|;) ")
     may_differ = not all(map(_reads_only_the_date, tests))
+    fails_when_false = _fails_when_false(tests[-1], commands[end:])
     return LineGuard(start, end, work_at, condition, may_differ, fails_when_false)
+
+
+def _fails_when_false(test: SimpleCommand, later: Sequence[SimpleCommand]) -> bool:
+    """Return whether a false test ends the line: in ``TEST && a && b``, not ``TEST && a; b``."""
+    if test.operator != "&&":
+        return False
+    for command in later[:-1]:
+        is_in_group = command.level > test.level
+        if not is_in_group and command.operator not in {"&&", "|", "(", ")"}:
+            return False
+    return True
+
+
+def has_words(commands: Sequence[SimpleCommand]) -> bool:
+    """Return whether the commands have more than keywords, brackets and redirections."""
+    return any(command.words for command in commands)
 
 
 def split_pipelines(commands: Sequence[SimpleCommand]) -> Iterator[Sequence[SimpleCommand]]:
@@ -81,8 +95,8 @@ def is_test(pipeline: Sequence[SimpleCommand]) -> bool:
     last = pipeline[-1]
     if not re.fullmatch(r"[ef]?grep", last.program):
         return re.fullmatch(_TEST_PATTERN, join_words(last)) is not None
-    is_quiet = any(re.fullmatch(r"-\w*q\w*|--quiet", word.text) for word in last.words)
-    is_discarded = any(word.text == "/dev/null" for _, word in last.redirections)
+    is_quiet = any(re.fullmatch(r"-\w*q\w*|--quiet", text) for text in last.texts)
+    is_discarded = any(target.text == "/dev/null" for target in last.targets)
     return is_quiet or is_discarded or pipeline[0].program in _PROBES
 
 
@@ -103,20 +117,26 @@ def _skip_preparation(commands: Sequence[SimpleCommand], start: int) -> int:
     else:
         first = last = _skip_tests(commands, start) or start
     steps = commands[first : last + 1]
-    if not steps or any(one.program not in _PREPARING_PROGRAMS or is_test([one]) for one in steps):
+    if not steps or not all(map(_is_preparation, steps)):
         return 0
-    # A test must guard nothing but the step.
     if first > start and not is_conditional:
+        # The test must decide on nothing but the step. In `TEST && cd A && job`, it is a guard.
         is_ended = steps[0].operator == ";" and steps[0].level == commands[start].level
     else:
         is_ended = steps[-1].operator in {"&&", ";", "("}
     return last + 1 if is_ended else 0
 
 
+def _is_preparation(command: SimpleCommand) -> bool:
+    return command.program in _PREPARING_PROGRAMS and not is_test([command])
+
+
 def _find_keyword(commands: Sequence[SimpleCommand], start: int, keyword: str) -> int:
     """Return the index of the next command with the keyword, or else that of the last command."""
-    found = (at for at in range(start, len(commands)) if keyword in commands[at].keywords)
-    return next(found, len(commands) - 1)
+    for at in range(start, len(commands)):
+        if keyword in commands[at].keywords:
+            return at
+    return len(commands) - 1
 
 
 def _skip_tests(commands: Sequence[SimpleCommand], start: int) -> int:
@@ -132,13 +152,15 @@ def _skip_tests(commands: Sequence[SimpleCommand], start: int) -> int:
 def _skip_quiet_exit_condition(commands: Sequence[SimpleCommand], start: int) -> int:
     """Return the index after a pipeline that ``|| exit 0`` or ``&& exit`` follows, or 0."""
     end = start + len(next(split_pipelines(commands[start:]), ()))
-    following = (
-        f"{commands[end - 1].operator} {join_words(commands[end])}" if commands[end:] else ""
-    )
+    if end >= len(commands):
+        return 0
+    following = f"{commands[end - 1].operator} {join_words(commands[end])}"
     return end if following in {"|| exit 0", "&& exit 0", "&& exit"} else 0
 
 
 def _reads_only_the_date(command: SimpleCommand) -> bool:
+    """Return whether a test is the same on all machines, like ``[ $(date +%d) -le 7 ]``."""
     rest, clocks = re.subn(_CLOCK_PATTERN, "", join_words(command))
-    is_comparison = re.match(rf"(?:{_COMPARISON_PATTERN}|case)(?: |$)", rest)
-    return bool(clocks and is_comparison) and not re.search(_VARYING_PATTERN, rest)
+    if not clocks or re.search(_VARYING_PATTERN, rest):
+        return False
+    return re.match(rf"(?:{_COMPARISON_PATTERN}|case)(?: |$)", rest) is not None

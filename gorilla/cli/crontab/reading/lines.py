@@ -72,9 +72,12 @@ class CronLine(NamedTuple):
 
     def split_command(self, cron: Cron = Cron.DEBIAN) -> tuple[str, str]:
         """Split the command, as written, where ``cron`` ends the shell's text."""
-        pattern = (
-            _BEFORE_INPUT_PATTERN if cron.has_input else "[^#]*" if cron is Cron.BUSYBOX else ".*"
-        )
+        if cron.has_input:
+            pattern = _BEFORE_INPUT_PATTERN
+        elif cron is Cron.BUSYBOX:
+            pattern = "[^#]*"  # even between quotes, # begins a comment
+        else:
+            pattern = ".*"
         found = re.match(pattern, self.command)
         assert found is not None
         return found[0], self.command[found.end() :]
@@ -89,15 +92,21 @@ class CronLine(NamedTuple):
         return re.sub(r"\\(.)", lambda pair: pair[1] if pair[1] in escaped else pair[0], text)
 
     def input_text(self, cron: Cron = Cron.DEBIAN) -> str:
-        """Return the standard input that ``cron`` gives to the shell."""
-        written = self.split_command(cron)[1][1:] if cron.has_input else ""
+        """Return the standard input that ``cron`` gives to the shell; ``cat%a%b`` has two lines."""
+        if not cron.has_input:
+            return ""
+        written = self.split_command(cron)[1].removeprefix("%")
+        if not written:
+            return ""
         text = re.sub(r"\\?%", lambda found: "\n" if found[0] == "%" else "%", written)
-        return text and text.removesuffix("\n") + "\n"
+        return text.removesuffix("\n") + "\n"
 
     def with_shell_text(self, text: str, cron: Cron = Cron.DEBIAN) -> str:
         """Return the whole line, rewritten so that ``cron`` passes ``text`` to the shell."""
-        if cron.has_input:
-            text = re.sub(r"%|\\(?=[\\%]|$)" if cron is Cron.DEBIAN else "%", r"\\\g<0>", text)
+        if cron is Cron.DEBIAN:
+            text = re.sub(r"%|\\(?=[\\%]|$)", r"\\\g<0>", text)
+        elif cron is Cron.CRONIE:
+            text = text.replace("%", "\\%")
         return self.head + text + self.split_command(cron)[1]
 
 
@@ -144,8 +153,9 @@ def parse_crontab(content: bytes, *, has_user_column: bool = False) -> Crontab:
         if is_comment_or_blank(line):
             continue
         if found := re.fullmatch(_VARIABLE_PATTERN, line, re.ASCII):
-            # The jobs above keep their values.
-            variables, is_shared = dict(variables) if is_shared else variables, False
+            if is_shared:
+                variables = dict(variables)  # the jobs above keep their values
+                is_shared = False
             variables[found[1]] = re.sub(r"""^(["'])(.*)\1$""", r"\2", found[2])
         elif job := _parse_job(number, line, variables, has_user_column=has_user_column):
             jobs.append(job)
@@ -165,8 +175,7 @@ def is_comment_or_blank(line: str) -> bool:
 
 def explain_malformed_line(line: str) -> str:
     """Return why a line is malformed, with the remedy if the cause is a common one."""
-    hidden = (one for one in line if one != "\t" and not one.isprintable())
-    if character := next(hidden, ""):
+    if character := _find_invisible_character(line):
         name = _INVISIBLE_CHARACTERS.get(character, f"the character U+{ord(character):04X}")
         cause = f"it contains {name}, which is invisible; remove that, or type a space instead"
     elif re.match(r"\s*export\s+\w+=", line):
@@ -181,17 +190,29 @@ def explain_malformed_line(line: str) -> str:
     return f"it is neither a job, a variable nor a comment: {cause}"
 
 
+def _find_invisible_character(line: str) -> str:
+    for character in line:
+        if character != "\t" and not character.isprintable():
+            return character
+    return ""
+
+
 def _split_lines(text: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the lines without their endings, and the flaws in how they were saved."""
-    *lines, unfinished = re.split(r"\r?\n" if "\n" in text else r"\r", text.removeprefix("\ufeff"))
-    flaws = {
-        "a byte-order mark": text.startswith("\ufeff"),
-        "CRLF line endings": "\r\n" in text,
-        "CR line endings": "\r" in text and "\n" not in text,
-        "no newline at its end": not is_comment_or_blank(unfinished),
-    }
-    lines += [unfinished] if unfinished else []
-    return tuple(lines), tuple(flaw for flaw, is_found in flaws.items() if is_found)
+    ending = r"\r?\n" if "\n" in text else r"\r"
+    *lines, unfinished = re.split(ending, text.removeprefix("\ufeff"))
+    if unfinished:
+        lines.append(unfinished)
+    flaws = []
+    if text.startswith("\ufeff"):
+        flaws.append("a byte-order mark")
+    if "\r\n" in text:
+        flaws.append("CRLF line endings")
+    if "\r" in text and "\n" not in text:
+        flaws.append("CR line endings")
+    if not is_comment_or_blank(unfinished):
+        flaws.append("no newline at its end")
+    return tuple(lines), tuple(flaws)
 
 
 def _parse_job(

@@ -32,48 +32,60 @@ def labels_next_line(text: str) -> bool:
 
 def append_mark(line: CronLine, mark: str, cron: Cron | None) -> str:
     """Return the whole line with the mark as its comment, which precedes the command's input."""
-    has_input = cron is None or cron.has_input
-    command, rest = line.split_command() if has_input else (line.command, "")
+    if cron is not None and not cron.has_input:
+        return f"{line.head}{line.command} {mark}"
+    command, rest = line.split_command()
     return f"{line.head}{command} {mark}{rest}"
 
 
 def find_near_marks(crontab: Crontab) -> dict[int, tuple[int, str]]:
     """Return for a job's number the number of a comment that resembles a mark, and that mark."""
-    jobs = {line.number: line for line in crontab.jobs}
+    jobs = {line.number for line in crontab.jobs}
     found, pending = {}, None
     for number, text in enumerate(crontab.lines, start=1):
-        is_disabled_job = re.match(_DISABLED_JOB_PATTERN, text)
-        mark = "" if is_disabled_job else _read_near_mark(text.partition("#")[2])
-        pending = (number, mark) if mark else pending
+        if re.match(_DISABLED_JOB_PATTERN, text):
+            pending = None  # the comments above were about this job
+            continue
+        if mark := _read_near_mark(text.partition("#")[2]):
+            pending = number, mark
         if number in jobs and pending:
             found[number] = pending
-        if number in jobs or is_disabled_job:
             pending = None
     return found
 
 
 def find_tools(crontab: Crontab) -> dict[int, str]:
-    """Return the name of the tool that writes a job's line, by the line's number."""
+    """Return the name of the tool that writes a job's line, by the line's number.
+
+    A tool signs the line itself, the comment above it, a block of lines, or the whole file.
+    """
     jobs = {line.number for line in crontab.jobs}
-    tools, of_line, of_block = {}, "", ""
+    tools, of_comment, of_block = {}, "", ""
     of_file = _find_file_tool(crontab.lines[: min(jobs, default=1) - 1])
     for number, text in enumerate(crontab.lines, start=1):
-        if block := re.match(r"\s*# (Begin|End) Whenever generated tasks", text):
-            of_block = {"Begin": "whenever", "End": ""}[block[1]]
         if number in jobs:
-            own = "django-crontab" if re.search(r"#\s*django-cronjobs\b", text) else ""
-            tools[number] = own or of_line or of_block or of_file
-        if named := re.match(_LINE_TOOL_PATTERN, text):
-            of_line = named[1]
-        elif number in jobs or re.match(_DISABLED_JOB_PATTERN, text):
-            of_line = ""
+            tools[number] = _find_own_tool(text) or of_comment or of_block or of_file
+            of_comment = ""
+        elif block := re.match(r"\s*# (Begin|End) Whenever generated tasks", text):
+            of_block = {"Begin": "whenever", "End": ""}[block[1]]
+        elif named := re.match(_LINE_TOOL_PATTERN, text):
+            of_comment = named[1]
+        elif re.match(_DISABLED_JOB_PATTERN, text):
+            of_comment = ""
     return {number: tool for number, tool in tools.items() if tool}
+
+
+def _find_own_tool(text: str) -> str:
+    """Return the tool that a job's line names in its own comment, or ""."""
+    return "django-crontab" if re.search(r"#\s*django-cronjobs\b", text) else ""
 
 
 def _find_file_tool(header: Sequence[str]) -> str:
     """Return the tool that the comments before the first job name as the whole file's author."""
-    found = next(filter(None, (re.match(_FILE_TOOL_PATTERN, text) for text in header)), None)
-    return (found[1] or found[2]).capitalize() if found else ""
+    for text in header:
+        if found := re.match(_FILE_TOOL_PATTERN, text):
+            return (found[1] or found[2]).capitalize()
+    return ""
 
 
 def _has_mark(crontab: Crontab, line: CronLine, word: str) -> bool:
@@ -84,6 +96,8 @@ def _has_mark(crontab: Crontab, line: CronLine, word: str) -> bool:
 
 
 def _read_near_mark(comment: str) -> str:
-    words = (word.lower() for word in re.findall(_NEAR_MARK_PATTERN, comment))
-    close = (one for word in words for one in get_close_matches(word, _MARKS, cutoff=0.75))
-    return _MARKS.get(next(close, ""), "")
+    """Return the mark that a comment like ``Gorila = lokal`` resembles, or ""."""
+    for word in re.findall(_NEAR_MARK_PATTERN, comment):
+        if close := get_close_matches(word.lower(), _MARKS, cutoff=0.75):
+            return _MARKS[close[0]]
+    return ""

@@ -74,24 +74,22 @@ def find_stated_line(
     name: str, command: Sequence[str], schedule: str, cron: Cron | None
 ) -> OwnLine | None:
     """Return a line with this ``--schedule`` and command; prefer one with a part outside quotes."""
-    lines = [
-        one
-        for one, objection in _LineIndex(cron, name).lines.get(name, ())
-        if objection == _HAS_SCHEDULE
-        and one.invocation.options["--schedule"].text == schedule
-        and one.invocation.work == list(command)
-        and not _is_foreign(one.line)
-    ]
-    return max(lines, key=lambda one: bool(one.invocation.outside), default=None)
+    lines = []
+    for own, exclusion in _LineIndex(cron, name).lines.get(name, ()):
+        if exclusion != _HAS_SCHEDULE or _is_foreign(own.line):
+            continue
+        stated = own.invocation.options["--schedule"].text
+        if stated == schedule and own.invocation.work == list(command):
+            lines.append(own)
+    return max(lines, key=lambda own: bool(own.invocation.outside), default=None)
 
 
 def list_job_lines(cron: Cron | None) -> tuple[dict[str, list[OwnLine]], list[str]]:
     """Return the lines of all users that cron starts, by job; and why a crontab was not read."""
     index = _LineIndex(cron)
-    started = {
-        name: [own for own, objection in lines if objection != _IS_IGNORED]
-        for name, lines in index.lines.items()
-    }
+    started = {}
+    for name, lines in index.lines.items():
+        started[name] = [own for own, exclusion in lines if exclusion != _IS_IGNORED]
     return started, index.read_errors
 
 
@@ -111,42 +109,47 @@ class _LineIndex:
         self.read_errors: list[str] = []
         for source, read in list_crontabs(user_crontab):
             try:
-                for name, one in _find_named_lines(source, read(), wanted_name, cron):
-                    entry = one, _find_objection(one, source, cron)
+                for name, own in _find_named_lines(source, read(), wanted_name, cron):
+                    entry = own, _explain_exclusion(own, source, cron)
                     self.lines.setdefault(name, []).append(entry)
             except ValueError as error:
                 note = str(error) if isinstance(error, FileError) else f"{source} {error}"
                 self.read_errors.append(note if note.endswith("?") else f"{note}.")
 
     def find_own_line(self, name: str, command: Sequence[str]) -> OwnLine:
-        lines = self.lines.get(name, ())
-        found = [one for one, objection in lines if not objection]
-        foreign = [one for one, objection in lines if objection.startswith(_RUNS_AS)]
+        found, foreign = [], []
+        for own, exclusion in self.lines.get(name, ()):
+            if not exclusion:
+                found.append(own)
+            elif exclusion.startswith(_RUNS_AS):
+                foreign.append(own)
         if not found:
             raise CommandError(self._describe_missing_line(name))
-        return _choose_line(found, foreign, list(command)) if found[1:] or foreign else found[0]
+        if len(found) == 1 and not foreign:
+            return found[0]
+        return _choose_line(found, foreign, list(command))
 
     def _describe_missing_line(self, name: str) -> str:
-        where = (
-            f"{path} ({CRONTAB_VARIABLE})"
-            if (path := os.environ.get(CRONTAB_VARIABLE))
-            else f"{_LISTING}, {_SYSTEM_CRONTAB} or {_SYSTEM_DIRECTORY}"
-        )
-        notes = [
-            f"The one in {one.place} doesn't count: {objection}."
-            for one, objection in self.lines.get(name, ())
-        ]
-        missing = f"No line with `gorilla cron {name}` was found in {where}."
-        remedy = f"Add the line, set {CRONTAB_VARIABLE} to its file, or give --schedule."
-        return " ".join([missing, *self.read_errors, *notes, remedy])
+        if path := os.environ.get(CRONTAB_VARIABLE):
+            where = f"{path} ({CRONTAB_VARIABLE})"
+        else:
+            where = f"{_LISTING}, {_SYSTEM_CRONTAB} or {_SYSTEM_DIRECTORY}"
+        sentences = [f"No line with `gorilla cron {name}` was found in {where}.", *self.read_errors]
+        for own, exclusion in self.lines.get(name, ()):
+            sentences.append(f"The one in {own.place} doesn't count: {exclusion}.")
+        sentences.append(f"Add the line, set {CRONTAB_VARIABLE} to its file, or give --schedule.")
+        return " ".join(sentences)
 
 
-def _find_objection(one: OwnLine, source: str, cron: Cron | None) -> str:
+def _explain_exclusion(own: OwnLine, source: str, cron: Cron | None) -> str:
+    """Return why the line can't give its schedule to this process, or ""."""
     if is_ignored_name(source, cron):
         return _IS_IGNORED
-    if "--schedule" in one.invocation.options:
+    if "--schedule" in own.invocation.options:
         return _HAS_SCHEDULE
-    return f"{_RUNS_AS} {one.line.user}" if _is_foreign(one.line) else ""
+    if _is_foreign(own.line):
+        return f"{_RUNS_AS} {own.line.user}"
+    return ""
 
 
 def is_system_crontab(path: str) -> bool:
@@ -156,40 +159,53 @@ def is_system_crontab(path: str) -> bool:
 
 def list_variables(line: CronLine, invocation: Invocation) -> dict[str, str]:
     """Return the variables that the crontab and the line itself set for an invocation."""
-    assigned = (word.text.partition("=") for word in invocation.own.assignments)
-    return {**line.variables, **{name: value for name, _, value in assigned}}
+    variables = dict(line.variables)
+    for word in invocation.own.assignments:
+        name, _, value = word.text.partition("=")
+        variables[name] = value
+    return variables
 
 
 def _choose_line(
     found: Sequence[OwnLine], foreign: Sequence[OwnLine], command: list[str]
 ) -> OwnLine:
     """Return the one of several lines that has this command; ``foreign`` are other users'."""
-    from gorilla.cli.crontab.reading.time_fields import are_equal_schedules  # noqa: PLC0415 - rarely needed
-
-    matching = [one for one in found if one.invocation.work == command or not found[1:]]
-    simultaneous = [
-        one
-        for own in matching[:1]
-        for one in (*found, *foreign)
-        if are_equal_schedules(one.line.schedule, own.line.schedule)
-    ]
-    zones = {one.line.variables.get("CRON_TZ") for one in matching}
-    variables = [list_variables(one.line, one.invocation) for one in matching]
-    if not matching:
-        cause = "none has exactly this command, so its schedule is unknown"
-    elif len(zones) > 1 or any(one not in simultaneous for one in matching):
-        cause = "the same command, so it is unknown which schedule has started it"
-    elif simultaneous != matching:
-        cause = "the same schedule, so only one of their commands would run"
-    elif any(one != variables[0] for one in variables):
-        cause = "the same schedule but different variables, so only one of them would run"
-    else:
-        return max(matching, key=lambda one: one.invocation.outside)
-    places = [one.place for one in (*found, *foreign) if one in found or one in simultaneous]
+    matching = list(found)
+    if len(found) > 1:
+        matching = [own for own in found if own.invocation.work == command]
+    simultaneous = _list_simultaneous(matching[0], [*found, *foreign]) if matching else []
+    cause = _explain_ambiguity(matching, simultaneous)
+    if not cause:
+        # The lines are copies. If any has a part outside its quotes, the start must be refused.
+        return max(matching, key=lambda own: own.invocation.outside)
+    involved = [*found, *(own for own in foreign if own in simultaneous)]
+    places = " and ".join(own.place for own in involved)
     raise CommandError(
-        f"{' and '.join(places)} have the same job name, and {cause}. Give each line a name of "
+        f"{places} have the same job name, and {cause}. Give each line a name of "
         "its own; to keep them from overlapping, add the same --and LOCK."
     )
+
+
+def _list_simultaneous(own: OwnLine, lines: Sequence[OwnLine]) -> list[OwnLine]:
+    """Return the lines with the schedule of ``own``, which compete for the same due times."""
+    from gorilla.cli.crontab.reading.time_fields import are_equal_schedules  # noqa: PLC0415 - rarely needed
+
+    return [other for other in lines if are_equal_schedules(other.line.schedule, own.line.schedule)]
+
+
+def _explain_ambiguity(matching: Sequence[OwnLine], simultaneous: Sequence[OwnLine]) -> str:
+    """Return why the lines with this process's command are not one job, or ""."""
+    if not matching:
+        return "none has exactly this command, so its schedule is unknown"
+    zones = {own.line.variables.get("CRON_TZ") for own in matching}
+    if len(zones) > 1 or any(own not in simultaneous for own in matching):
+        return "the same command, so it is unknown which schedule has started it"
+    if simultaneous != matching:
+        return "the same schedule, so only one of their commands would run"
+    first, *others = (list_variables(own.line, own.invocation) for own in matching)
+    if any(variables != first for variables in others):
+        return "the same schedule but different variables, so only one of them would run"
+    return ""
 
 
 def list_crontabs(user_crontab: bytes | None) -> Iterator[tuple[str, Callable[[], bytes]]]:
@@ -197,14 +213,18 @@ def list_crontabs(user_crontab: bytes | None) -> Iterator[tuple[str, Callable[[]
     if path := os.environ.get(CRONTAB_VARIABLE):
         yield path, partial(read_small_file, path)
         return
-    yield _LISTING, read_user_crontab if user_crontab is None else lambda: user_crontab
+    if user_crontab is None:
+        yield _LISTING, read_user_crontab
+    else:
+        yield _LISTING, lambda: user_crontab
     try:
         files = sorted(map(str, Path(_SYSTEM_DIRECTORY).iterdir()))
         paths = [*filter(os.path.isfile, [_SYSTEM_CRONTAB, *files])]
     except OSError:
         # Hardened systems let only root read the directory. The attempt puts that in the message.
         paths = [*filter(os.path.exists, [_SYSTEM_CRONTAB, _SYSTEM_DIRECTORY])]
-    yield from ((path, partial(read_small_file, path)) for path in paths)
+    for path in paths:
+        yield path, partial(read_small_file, path)
 
 
 def _find_named_lines(
@@ -221,9 +241,10 @@ def _find_named_lines(
         text = job.command.translate(_NO_QUOTING)
         if bare_name not in text and "$" not in text:
             continue
-        for one in find_invocations(job, cron, {**environment, **job.variables}):
-            if one.subcommand == "cron" and one.name:
-                yield one.name.text, OwnLine(f"line {job.number} of {source}", job, one)
+        place = f"line {job.number} of {source}"
+        for invocation in find_invocations(job, cron, {**environment, **job.variables}):
+            if invocation.subcommand == "cron" and invocation.name:
+                yield invocation.name.text, OwnLine(place, job, invocation)
 
 
 def is_ignored_name(source: str, cron: Cron | None) -> bool:
@@ -256,8 +277,10 @@ def read_user_crontab() -> bytes:
     program = find_program("crontab")
     if program is None:
         raise FileError(_LISTING, "can't be run: there is no such program in PATH")
-    # The program goes by the real user, but `crontab check` takes only the effective one.
-    words = ["crontab", *(["-u", _read_user_name()] if os.getuid() != os.geteuid() else []), "-l"]
+    words = ["crontab", "-l"]
+    if os.getuid() != os.geteuid():
+        # The program goes by the real user, but `crontab check` takes only the effective one.
+        words = ["crontab", "-u", _read_user_name(), "-l"]
     import subprocess  # noqa: PLC0415 - a start with GORILLA_CRONTAB needs none
 
     try:
@@ -274,7 +297,8 @@ def read_user_crontab() -> bytes:
     except OSError as error:
         raise FileError(_LISTING, f"can't be run: {error.strerror}") from error
     # If our caller ignores SIGCHLD, the exit code is always 0.
-    if listing.returncode or (listing.stderr and not listing.stdout):
+    has_only_errors = listing.stderr and not listing.stdout
+    if listing.returncode or has_only_errors:
         reason = " ".join(os.fsdecode(listing.stderr[:_ERROR_BYTES_SHOWN]).split())
         raise FileError(_LISTING, f"failed: {reason.rstrip('.') or 'it gave no reason'}")
     return listing.stdout

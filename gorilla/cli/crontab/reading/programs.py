@@ -5,7 +5,7 @@ import re
 import shutil
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import pairwise
+from itertools import dropwhile, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -92,46 +92,85 @@ def unwrap_programs(words: Sequence[Word]) -> Iterator[Sequence[Word]]:
         words = _find_wrapped_command(words)
 
 
+def skip_options(arguments: Sequence[str]) -> list[str]:
+    """Return the arguments from the first operand on, such as an interpreter's script."""
+    return list(dropwhile(lambda text: text.startswith("-"), arguments))
+
+
 def _find_wrapped_command(words: Sequence[Word]) -> Sequence[Word]:
-    """Return the words of the command that a wrapper starts; none if they are unknown."""
+    """Return the words of the command that a wrapper starts; none if they are unknown.
+
+    For ``timeout -k 5 60 job a``, that is ``job a``.
+    """
     wrapper = _WRAPPERS.get(words[0].text.rpartition("/")[2])
     if wrapper is None:
         return ()
-    (letters, operands), at = wrapper, 1
-    while at < len(words) and (operands or re.match(r"-|\w+=", words[at].text)):
+    letters, operands_left = wrapper
+    at = 1
+    while at < len(words):
         text = words[at].text
-        may_have_value = re.fullmatch("--[^=]+", text)
-        if may_have_value or (text == "-c" and "c" not in letters):
+        if _hides_wrapped_command(text, letters):
             return ()
-        is_option = text.startswith("-")
-        operands -= bool(operands) and not is_option
-        at += 2 if is_option and text[-1] in letters and text[1:].isalpha() else 1
+        if text.startswith("-"):
+            takes_value = text[-1] in letters and text[1:].isalpha()
+            at += 2 if takes_value else 1
+            continue
+        if operands_left:
+            operands_left -= 1
+        elif not re.match(r"\w+=", text):
+            break
+        at += 1
     return words[at:]
 
 
-def _find_gap(commands: Sequence[SimpleCommand]) -> str:
+def _hides_wrapped_command(option: str, letters: str) -> bool:
+    """A long option may take the next word or not, and ``flock -c`` takes a whole line."""
+    if option == "-c":
+        return "c" not in letters
+    return re.fullmatch("--[^=]+", option) is not None
+
+
+def _find_missing_part(commands: Sequence[SimpleCommand]) -> str:
     """Return what keeps the shell from running any of the commands, as a noun phrase; or ""."""
     for command, following in pairwise(commands):
-        is_empty = not (following.words or following.redirections or following.keywords)
-        if command.operator in {"&&", "||", "|"} and is_empty and following.operator != "(":
+        if command.operator in {"&&", "||", "|"} and _is_empty(following):
             return f"no command after {command.operator}"
-    keywords = [keyword for command in commands for keyword in command.keywords]
-    return "an if without fi" if keywords.count("if") > keywords.count("fi") else ""
+    keywords: list[str] = []
+    for command in commands:
+        keywords += command.keywords
+    if keywords.count("if") > keywords.count("fi"):
+        return "an if without fi"
+    return ""
+
+
+def _is_empty(command: SimpleCommand) -> bool:
+    if command.operator == "(":
+        return False  # a subshell follows
+    return not (command.words or command.redirections or command.keywords)
 
 
 def _find_bash_syntax(command: SimpleCommand) -> str:
     """Return the first part of the command that dash refuses, or ""."""
     unquoted = [word.text for word in command.words if len(word.text) == word.end - word.start]
-    targets = [(operator, target) for operator, target in command.redirections if target.is_known]
-    parts = {
-        command.program: command.program in _BASH_BUILTINS and command.operator != "||",
-        "==": command.program in {"[", "test"} and "==" in unquoted,
-        "|&": command.operator == "|&",
-        "<(": any(text.startswith("<(") for text in unquoted),
-        "<<<": any(operator == "<<<" for operator, _ in command.redirections),
-        ">&": any(kind == ">&" and not re.fullmatch(r"\d|-", one.text) for kind, one in targets),
-    }
-    return next((part for part, is_found in parts.items() if is_found), "")
+    if command.program in _BASH_BUILTINS and command.operator != "||":
+        return command.program
+    if command.program in {"[", "test"} and "==" in unquoted:
+        return "=="
+    if command.operator == "|&":
+        return "|&"
+    if any(text.startswith("<(") for text in unquoted):
+        return "<("
+    return _find_bash_redirection(command)
+
+
+def _find_bash_redirection(command: SimpleCommand) -> str:
+    if any(operator == "<<<" for operator, _ in command.redirections):
+        return "<<<"
+    for operator, target in command.redirections:
+        is_file = target.is_known and not re.fullmatch(r"\d|-", target.text)
+        if operator == ">&" and is_file:
+            return ">&"
+    return ""
 
 
 class PossiblePath(NamedTuple):
@@ -171,18 +210,21 @@ class ProgramSearch:
 
     def follow_line(self, text: str, *, shell: str | None = None) -> None:
         """Follow the line of ``-c``, which ``shell`` or else ``$SHELL`` runs."""
-        self.environment |= {"SHELL": shell} if shell else {}
+        if shell:
+            self.environment["SHELL"] = shell
         try:
             commands = parse_shell_line(text, self.environment).commands
         except ShellSyntaxError as error:
             self.missing.append(f"the line after -c has {error}")
             return
-        if gap := _find_gap(commands):
-            self.missing.append(f"the line after -c has {gap}")
+        if missing_part := _find_missing_part(commands):
+            self.missing.append(f"the line after -c has {missing_part}")
         for at in range(len(commands)):
             before = dict(self.environment)
-            self.follow(commands[at], "".join(one.program for one in commands[at + 1 : at + 2]))
+            next_program = commands[at + 1].program if at + 1 < len(commands) else ""
+            self.follow(commands[at], next_program)
             if self.environment != before:
+                # In `BIN=/srv; $BIN/job`, the later words have changed.
                 commands = parse_shell_line(text, self.environment).commands
 
     def follow(self, command: SimpleCommand, next_program: str = "") -> None:
@@ -217,7 +259,7 @@ class ProgramSearch:
             previous = (program, *rest)
             if not program.is_known:
                 self._stop(f"the command {program.text}")
-            if not (self.obstacle or program.text in _BUILTINS or program.text in self._tested):
+            if self._needs_lookup(program.text):
                 self._look_up(program.text)
             if program.text.rpartition("/")[2] == "sudo":
                 self._stop("what `sudo` starts")
@@ -227,7 +269,7 @@ class ProgramSearch:
         path = os.path.join(self.directory, file.text)  # noqa: PTH118
         folder = os.path.dirname(path)  # noqa: PTH120
         is_special = path.startswith(("/dev/", "/proc/")) or re.search(_UNKNOWN_PATTERN, folder)
-        if is_special or self.obstacle or not self._knows_directories:
+        if is_special or not self._can_judge_directories():
             return
         if not os.path.isdir(folder):  # noqa: PTH112 - never raises
             self.missing.append(f"{file.text} can't be written: there is no directory {folder}")
@@ -236,9 +278,19 @@ class ProgramSearch:
         elif not os.access(path if os.path.exists(path) else folder, os.W_OK, effective_ids=True):  # noqa: PTH110
             self.missing.append(f"{file.text} can't be written by the line's user")
 
+    def _needs_lookup(self, program: str) -> bool:
+        if self.obstacle:
+            return False
+        # A line like `command -v job && job` expects that the program may be missing.
+        return program not in _BUILTINS and program not in self._tested
+
+    def _can_judge_directories(self) -> bool:
+        return self._knows_directories and not self.obstacle
+
     def _apply_builtin(self, command: SimpleCommand) -> None:
         program, operands = command.program, command.arguments[1:]
-        if program in _OPAQUE_BUILTINS or (program and command.operator == "("):
+        defines_function = program and command.operator == "("
+        if program in _OPAQUE_BUILTINS or defines_function:
             self._stop(f"what follows `{program}`")
         elif program == "cd":
             self._change_directory(operands[-1] if operands else None)
@@ -261,7 +313,7 @@ class ProgramSearch:
             self._stop("what follows `cd`")
             return
         self.directory = os.path.join(self.directory, target.text)  # noqa: PTH118
-        if self._knows_directories and not (self.obstacle or os.path.isdir(self.directory)):  # noqa: PTH112
+        if self._can_judge_directories() and not os.path.isdir(self.directory):  # noqa: PTH112
             self.missing.append(f"cd fails: there is no directory {self.directory}")
             self._knows_directories = False
 
@@ -283,11 +335,13 @@ class ProgramSearch:
     def _look_up(self, program: str) -> None:
         path = self.environment.get("PATH", "")
         found = self._find_files(program, "" if "/" in program else path)
-        if found and not any(os.access(file, os.X_OK, effective_ids=True) for file in found):
+        if any(os.access(file, os.X_OK, effective_ids=True) for file in found):
+            return
+        if found:
             self.missing.append(f"{found[0]} is not executable")
-        elif not found and "/" in program:
+        elif "/" in program:
             self.missing.append(f"{program} does not exist")
-        elif not found:
+        else:
             self._report_unlisted(program, path)
 
     def _report_unlisted(self, program: str, path: str) -> None:
@@ -302,5 +356,9 @@ class ProgramSearch:
             self.missing.append(f"{program} is not in cron's PATH ({path}{hint}): {remedy}")
 
     def _find_files(self, program: str, path: str) -> list[str]:
-        files = (os.path.join(self.directory, folder, program) for folder in path.split(":"))  # noqa: PTH118
-        return [file for file in files if os.path.isfile(file)]  # noqa: PTH113 - never raises
+        files = []
+        for folder in path.split(":"):
+            file = os.path.join(self.directory, folder, program)  # noqa: PTH118
+            if os.path.isfile(file):  # noqa: PTH113 - never raises
+                files.append(file)
+        return files

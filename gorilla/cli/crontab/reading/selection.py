@@ -1,7 +1,8 @@
 """Finds the lines that ``--local`` and ``--accept`` select, by the text that the user wrote."""
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from itertools import product
 from typing import Final
 
 from gorilla.cli.crontab.reading.invocations import Invocation, find_invocations, is_notifier
@@ -33,21 +34,37 @@ def is_selected(line: CronLine, texts: Collection[str]) -> bool:
     if not texts:
         return False
     parts, name = _list_written_parts(line)
-    return any(text == name or any(text in part for part in parts) for text in texts)
+    if name in set(texts):
+        return True
+    return any(text in part for text, part in product(texts, parts))
 
 
 def find_selector(crontab: Crontab, line: CronLine) -> str:
     """Return a text that selects only this line, whether or not it is converted; or ""."""
-    parts, _ = _list_written_parts(line)
-    others = [_list_written_parts(other) for other in crontab.jobs if other is not line]
-    names = {name for _, name in others}
-    other_text = "\n".join(part for other_parts, _ in others for part in other_parts)
-    words = [word.strip("'\";") for part in parts for word in part.split()]
-    plain = [word for word in words if len(word) >= _SELECTOR_CHARS_MIN and word[0] != "-"]
-    for text in (*plain, *(part.strip() for part in parts)):
-        if text and text not in other_text and text not in names:
+    other_parts: list[str] = []
+    other_names = set()
+    for other in crontab.jobs:
+        if other is not line:
+            parts, name = _list_written_parts(other)
+            other_parts += parts
+            other_names.add(name)
+    other_text = "\n".join(other_parts)
+    for text in _propose_selectors(line):
+        if text not in other_text and text not in other_names:
             return text
     return ""
+
+
+def _propose_selectors(line: CronLine) -> Iterator[str]:
+    """Yield the line's longer words that are not options, and then its whole parts."""
+    parts, _ = _list_written_parts(line)
+    for written in " ".join(parts).split():
+        word = written.strip("'\";")
+        if len(word) >= _SELECTOR_CHARS_MIN and not word.startswith("-"):
+            yield word
+    for part in parts:
+        if text := part.strip():
+            yield text
 
 
 def _list_written_parts(line: CronLine) -> tuple[list[str], str | None]:
@@ -70,7 +87,9 @@ def _find_wrapper(line: CronLine) -> Invocation | None:
     # Supercronic removes no escapes, so the words are those of the crontab's own text.
     for command in (line.split_command()[0], line.command):
         found = find_invocations(line._replace(command=command), Cron.SUPERCRONIC)
-        if len(found) == 1 and found[0].subcommand == "cron" and not found[0].is_nested:
+        if len(found) != 1:
+            continue
+        if found[0].subcommand == "cron" and not found[0].is_nested:
             return found[0]
     return None
 

@@ -76,6 +76,16 @@ class SimpleCommand(NamedTuple):
         """The program's name without its directory, or "" if there is none."""
         return self.arguments[0].text.rpartition("/")[2] if self.arguments else ""
 
+    @property
+    def texts(self) -> list[str]:
+        """The text of each word."""
+        return [word.text for word in self.words]
+
+    @property
+    def targets(self) -> list[Word]:
+        """The target of each redirection."""
+        return [target for _, target in self.redirections]
+
 
 class ShellLine(NamedTuple):
     """The commands of a shell text; ``end`` is the index of its trailing blanks and comment."""
@@ -156,8 +166,22 @@ def _parse_command(
 
 def has_substitution(word: str) -> bool:
     """Return whether the shell runs a command to expand this word, as it is written."""
-    parts = (found[2] or found[4] or "" for found in re.finditer(_QUOTING_PATTERN, word))
-    return any(re.search(r"\$\((?!\()|`", re.sub(r"\\.", "_", part)) for part in parts)
+    for part in re.finditer(_QUOTING_PATTERN, word):
+        _, double_quoted, _, unquoted = part.groups("")
+        without_escapes = re.sub(r"\\.", "_", double_quoted + unquoted)
+        if re.search(r"\$\((?!\()|`", without_escapes):
+            return True
+    return False
+
+
+def list_joint_redirections(commands: Sequence[SimpleCommand]) -> list[tuple[str, Word]]:
+    """Return each ``&>`` and ``&>>`` with its target. Dash knows neither."""
+    found = []
+    for command in commands:
+        for operator, target in command.redirections:
+            if operator.startswith("&"):
+                found.append((operator, target))
+    return found
 
 
 def quote_line(text: str) -> str:
@@ -184,11 +208,15 @@ def _scan_tokens(text: str, *, knows_bash: bool) -> Iterator[_Token]:
     )
     at = test_end = 0
     while at < len(text) and text[at] != "#":
-        start, found = at, symbol.match(text, at)
-        at = found.end() if found else _skip_word(text, at, knows_bash=knows_bash)
-        kind = str(found.lastgroup) if found else "word"
-        if kind != "blank":
-            yield _Token("word" if start < test_end else kind, start, at)
+        start = at
+        if found := symbol.match(text, at):
+            kind, at = str(found.lastgroup), found.end()
+        else:
+            kind, at = "word", _skip_word(text, at, knows_bash=knows_bash)
+        if kind == "blank":
+            continue
+        is_in_bash_test = start < test_end
+        yield _Token("word" if is_in_bash_test else kind, start, at)
         if knows_bash and text[start:at] == "[[":
             test_end = _find_test_end(text, at)
 
@@ -204,10 +232,18 @@ def _skip_word(text: str, start: int, *, knows_bash: bool) -> int:
     at = start
     if knows_bash and (array := re.compile(r"[A-Za-z_]\w*\+?=(?=\()").match(text, at)):
         at = _skip_element(text, array.end(), 0)
-    while at == start or (at < len(text) and text[at] not in " \t|&;()<>"):
-        quoted = re.compile(_BASH_QUOTE_PATTERN).match(text, at) if text[at] == "$" else None
-        at = quoted.end() if quoted and knows_bash else _skip_element(text, at, 0)
+    # The first character always belongs to the word, as in <(ls).
+    while at == start or not _is_word_end(text, at):
+        may_be_bash_quote = knows_bash and text[at] == "$"
+        if may_be_bash_quote and (quoted := re.compile(_BASH_QUOTE_PATTERN).match(text, at)):
+            at = quoted.end()
+        else:
+            at = _skip_element(text, at, 0)
     return at
+
+
+def _is_word_end(text: str, at: int) -> bool:
+    return at >= len(text) or text[at] in " \t|&;()<>"
 
 
 def _skip_element(text: str, at: int, nesting: int, *, is_quoted: bool = False) -> int:
@@ -215,15 +251,25 @@ def _skip_element(text: str, at: int, nesting: int, *, is_quoted: bool = False) 
     if text[at] == "\\":
         return min(at + 2, len(text))
     found = re.match(_OPENER_PATTERN, text[at : at + 2])
-    if found is None or (is_quoted and found[0][0] not in "$`"):
+    if found is None:
         return at + 1
-    opener, at = found[0], at + found.end()
-    if opener not in "'`":
-        is_quoted = opener == '"' or (is_quoted and opener == "${")
-        return _skip_to_closer(text, at, opener, nesting + 1, is_quoted=is_quoted)
-    closed = re.compile("[^']*'" if opener == "'" else r"(?:\\.|[^\\`])*`").match(text, at)
+    opener = found[0]
+    if is_quoted and opener[0] not in "$`":
+        return at + 1  # between double quotes, only substitutions open anything
+    at += len(opener)
+    if opener in {"'", "`"}:
+        return _skip_to_closing_quote(text, at, opener)
+    # The inside of "${a}" is still quoted, but that of "$(a)" is not.
+    is_inside_quoted = opener == '"' or (is_quoted and opener == "${")
+    return _skip_to_closer(text, at, opener, nesting + 1, is_quoted=is_inside_quoted)
+
+
+def _skip_to_closing_quote(text: str, at: int, quote: str) -> int:
+    """Return the index after the end of single quotes or backquotes, in which nothing nests."""
+    pattern = "[^']*'" if quote == "'" else r"(?:\\.|[^\\`])*`"
+    closed = re.compile(pattern).match(text, at)
     if closed is None:
-        raise ShellSyntaxError(f"an unclosed {opener}")
+        raise ShellSyntaxError(f"an unclosed {quote}")
     return closed.end()
 
 
@@ -232,27 +278,35 @@ def _skip_to_closer(text: str, at: int, opener: str, nesting: int, *, is_quoted:
     while at < len(text) and nesting <= _NESTING_MAX:
         if text[at] == _CLOSERS[opener]:
             return at + 1
-        # Parentheses are plain text in ${...}.
-        is_plain = opener == "${" and text[at] in "(<>"
-        at = at + 1 if is_plain else _skip_element(text, at, nesting, is_quoted=is_quoted)
+        if opener == "${" and text[at] in "(<>":
+            at += 1  # parentheses are plain text in ${...}
+        else:
+            at = _skip_element(text, at, nesting, is_quoted=is_quoted)
     raise ShellSyntaxError(f"an unclosed {opener}")
 
 
 def _parse_word(text: str, start: int, end: int, variables: Mapping[str, str]) -> Word:
+    if text.startswith(("((", "$'"), start):
+        return Word(text[start:end], is_known=False, start=start, end=end)
     unknown = []
 
     def expand(found: re.Match[str]) -> str:
-        value = found[1] or variables.get(found[2] or found[3] or "")
+        escaped, name, braced_name = found.groups("")
+        if escaped:
+            return escaped
+        value = variables.get(name or braced_name)
         if value is None:
             unknown.append(found)
-        return found[0] if value is None else value
+            return found[0]
+        return value
 
     def unquote(found: re.Match[str]) -> str:
-        return (
-            found[1] or found[3] or re.sub(_EXPANSION_PATTERN, expand, found[2] or found[4] or "")
-        )
+        single_quoted, double_quoted, escaped, unquoted = found.groups("")
+        if literal := single_quoted or escaped:
+            return literal
+        return re.sub(_EXPANSION_PATTERN, expand, double_quoted or unquoted)
 
-    if text.startswith(("((", "$'"), start):
-        return Word(text[start:end], is_known=False, start=start, end=end)
-    word = re.sub(_QUOTING_PATTERN, unquote, re.sub(r"^~(?=/|$)", "${HOME}", text[start:end]))
-    return Word(word, not unknown and not word.startswith("~"), start, end)
+    written = re.sub(r"^~(?=/|$)", "${HOME}", text[start:end])
+    word = re.sub(_QUOTING_PATTERN, unquote, written)
+    is_known = not unknown and not word.startswith("~")
+    return Word(word, is_known, start, end)

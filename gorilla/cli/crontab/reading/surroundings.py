@@ -53,12 +53,12 @@ def find_surroundings(line: CronLine, cron: Cron) -> Surroundings:
         return Surroundings(user, {**os.environ, **line.variables}, os.curdir)
     home = user.pw_dir if user and line.user else os.path.expanduser("~")  # noqa: PTH111
     variables = {"HOME": home, "PATH": DEFAULT_PATH, "SHELL": DEFAULT_SHELL}
-    variables |= {"LOGNAME": user.pw_name} if user else {}
-    variables |= {
-        name: value
-        for name, value in line.variables.items()
-        if cron is not Cron.BUSYBOX or name in {"PATH", "SHELL"}
-    }
+    if user:
+        variables["LOGNAME"] = user.pw_name
+    for name, value in line.variables.items():
+        if cron is Cron.BUSYBOX and name not in {"PATH", "SHELL"}:
+            continue  # busybox passes on no other variable of a crontab
+        variables[name] = value
     return Surroundings(user, variables, variables["HOME"])
 
 

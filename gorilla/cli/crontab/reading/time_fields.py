@@ -68,8 +68,10 @@ def expand_schedule(schedule: str) -> TimeFields:
         _expand_field(text, *field) for text, field in zip(texts, _FIELDS, strict=True)
     )
     weekdays = frozenset(day % 7 for day in weekdays)
+    # "0 0 13 * fri" is due on each 13th and on each Friday, so "0 0 1-31 * fri" is due daily.
     is_either = not (texts[2].startswith("*") or texts[4].startswith("*"))
-    if is_either and (days == _ALL_DAYS or weekdays == _ALL_WEEKDAYS):
+    has_full_field = days == _ALL_DAYS or weekdays == _ALL_WEEKDAYS
+    if is_either and has_full_field:
         is_either, days, weekdays = False, _ALL_DAYS, _ALL_WEEKDAYS
     if not is_either and min(days) > max(_DAYS_IN_MONTHS[month - 1] for month in months):
         raise ValueError("the schedule is never due")
@@ -82,8 +84,8 @@ def validate_schedule(schedule: str) -> None:
         expand_schedule(schedule)
 
 
-def are_equal_schedules(one: str, other: str) -> bool:
-    return normalize_schedule(one) == normalize_schedule(other)
+def are_equal_schedules(schedule: str, other: str) -> bool:
+    return normalize_schedule(schedule) == normalize_schedule(other)
 
 
 def normalize_schedule(schedule: str) -> Hashable:
@@ -97,17 +99,27 @@ def normalize_schedule(schedule: str) -> Hashable:
 def identify_schedule(schedule: str) -> Hashable:
     """Return a key that is equal for the spellings that a node takes for one schedule."""
     try:
-        minutes, hours, days, months, weekdays, is_either = expand_schedule(schedule)
+        fields = expand_schedule(schedule)
     except ValueError:
         return normalize_schedule(schedule)
-    dates = tuple(
-        (month, day, _ALL_WEEKDAYS if is_either and day in days else weekdays)
-        for month, day in product(sorted(months), sorted(_ALL_DAYS if is_either else days))
-        if day <= _DAYS_IN_MONTHS[month - 1]
-    )
     # A leading * decides what cron does when the clocks change.
     is_wildcard = any(text.startswith("*") for text in _split_fields(schedule)[:2])
-    return minutes, hours, dates, is_wildcard and not hours.isdisjoint(_CLOCK_CHANGE_HOURS)
+    meets_clock_changes = not fields.hours.isdisjoint(_CLOCK_CHANGE_HOURS)
+    return fields.minutes, fields.hours, _list_dates(fields), is_wildcard and meets_clock_changes
+
+
+def _list_dates(fields: TimeFields) -> tuple[tuple[int, int, frozenset[int]], ...]:
+    """Return each month and day that can be due, with the weekdays on which it is."""
+    dates = []
+    for month, day in product(sorted(fields.months), sorted(_ALL_DAYS)):
+        if day > _DAYS_IN_MONTHS[month - 1]:
+            continue
+        is_listed = day in fields.days
+        if is_listed and fields.is_either:
+            dates.append((month, day, _ALL_WEEKDAYS))
+        elif is_listed or fields.is_either:
+            dates.append((month, day, fields.weekdays))
+    return tuple(dates)
 
 
 def find_dialect_error(schedule: str, cron: Cron) -> str:
@@ -116,20 +128,32 @@ def find_dialect_error(schedule: str, cron: Cron) -> str:
     Supercronic has many extensions, so only its plain numbers are judged.
     """
     if schedule.startswith("@"):
-        is_known = schedule in {*_NAMED_SCHEDULES, "@reboot"}
-        is_omitted = cron is Cron.SUPERCRONIC and schedule in {"@midnight", "@reboot"}
-        return "" if is_known and not is_omitted else f"{schedule} is unknown; write five fields"
-    for text, (name, lowest, highest, names) in zip(schedule.split(), _FIELDS, strict=True):
-        last = highest - 1 if cron is Cron.BUSYBOX and name == "weekday" else highest
-        values = {word: number for number, word in enumerate(names.split(), lowest)}
-        allowed = range(lowest, last + 1)
-        if not all(_is_understood(one, allowed, values, cron) for one in text.lower().split(",")):
-            words = f" or names of three letters ({names[:3]} is {lowest})" if names else ""
-            return (
-                f"the {name} {text!r} is not understood; write values from {lowest} to {last}"
-                f"{words}, rising ranges, and steps only after * or a range"
-            )
+        return "" if _knows_name(cron, schedule) else f"{schedule} is unknown; write five fields"
+    for text, field in zip(schedule.split(), _FIELDS, strict=True):
+        if error := _find_field_error(text, field, cron):
+            return error
     return ""
+
+
+def _knows_name(cron: Cron, name: str) -> bool:
+    if name in {"@midnight", "@reboot"}:
+        return cron is not Cron.SUPERCRONIC
+    return name in _NAMED_SCHEDULES
+
+
+def _find_field_error(text: str, field: tuple[str, int, int, str], cron: Cron) -> str:
+    name, lowest, highest, names = field
+    if cron is Cron.BUSYBOX and name == "weekday":
+        highest -= 1  # its Sunday is only 0
+    values = {word: number for number, word in enumerate(names.split(), lowest)}
+    allowed = range(lowest, highest + 1)
+    if all(_is_understood(item, allowed, values, cron) for item in text.lower().split(",")):
+        return ""
+    words = f" or names of three letters ({names[:3]} is {lowest})" if names else ""
+    return (
+        f"the {name} {text!r} is not understood; write values from {lowest} to {highest}"
+        f"{words}, rising ranges, and steps only after * or a range"
+    )
 
 
 def _split_fields(schedule: str) -> list[str]:
@@ -146,25 +170,47 @@ def _is_understood(item: str, allowed: range, names: Mapping[str, int], cron: Cr
         return False
     words = re.findall(value, item.partition("/")[0])
     bounds = [names[word] if word in names else int(word) for word in words]
+    if not all(bound in allowed for bound in bounds):
+        return False
+    if bounds == sorted(bounds):
+        return True
+    # Busybox reads any falling range, like 22-2. Cronie reads only those like fri-sun.
     ends_on_sunday = "sun" in names and bounds[1:] == [0]
-    may_fall = cron is Cron.BUSYBOX or (cron is Cron.CRONIE and ends_on_sunday)
-    return all(bound in allowed for bound in bounds) and (may_fall or bounds == sorted(bounds))
+    if cron is Cron.CRONIE:
+        return ends_on_sunday
+    return cron is Cron.BUSYBOX
 
 
 def _expand_field(text: str, name: str, lowest: int, highest: int, names: str) -> frozenset[int]:
-    numbers = re.sub(r"(?<!sun)-sun\b", "-7", text) if name == "weekday" else text
+    numbers = text
+    if name == "weekday":
+        numbers = re.sub(r"(?<!sun)-sun\b", "-7", text)  # so that fri-sun rises
     for number, word in enumerate(names.split(), lowest):
         numbers = re.sub(rf"\b{word}\b", str(number), numbers)
     values: set[int] = set()
     for item in numbers.replace("*", f"{lowest}-{highest}").split(","):
-        found = re.fullmatch(r"(?a)(\d+)(?:-(\d+))?(?:/(0*[1-9]\d*))?", item)
-        first, last = (
-            (found[1], found[2] or (highest if found[3] else found[1])) if found else (1, 0)
-        )
-        if not (found and lowest <= int(first) <= int(last) <= highest):
+        item_values = _expand_item(item, lowest, highest)
+        if item_values is None:
             raise ValueError(
                 f"the {name} {text!r} is not a list of numbers or rising ranges from {lowest} to "
                 f"{highest}"
             )
-        values.update(range(int(first), int(last) + 1, int(found[3] or 1)))
+        values.update(item_values)
     return frozenset(values)
+
+
+def _expand_item(item: str, lowest: int, highest: int) -> range | None:
+    """Return the values of ``5``, ``5-20``, ``5-20/3`` or ``5/3``; None if the item is invalid."""
+    found = re.fullmatch(r"(?a)(\d+)(?:-(\d+))?(?:/(0*[1-9]\d*))?", item)
+    if found is None:
+        return None
+    first = int(found[1])
+    if found[2]:
+        last = int(found[2])
+    elif found[3]:
+        last = highest
+    else:
+        last = first
+    if not lowest <= first <= last <= highest:
+        return None
+    return range(first, last + 1, int(found[3] or 1))

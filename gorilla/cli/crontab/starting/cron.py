@@ -43,7 +43,7 @@ LEASE_S_DEFAULT: Final = 300
 """With this lease, a job survives three minutes without the cluster, and a dead holder blocks the
 job for at most five."""
 
-Surroundings = Callable[[], AbstractContextManager[object]]
+_EnterSurroundings = Callable[[], AbstractContextManager[object]]
 
 _OPTIONS_IN_HELP: Final = (
     "line",
@@ -65,7 +65,7 @@ class _CronCommand(CommandWithProgram):
 
     @override
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        by_name = {one.name: one for one in self.params}
+        by_name = {parameter.name: parameter for parameter in self.params}
         shown = [by_name[name] for name in _OPTIONS_IN_HELP]
         LeafCommand(self.name, params=shown).format_options(ctx, formatter)
         with formatter.section("Other options"):
@@ -198,15 +198,15 @@ def _build_job_of_own_line(
     """Find the line and build its job; a rerun already has the line's variables and directory."""
     daemon = find_daemon()
     name, work = arguments.resource, arguments.command or [arguments.line or ""]
-    surroundings: Surroundings = nullcontext
+    enter_surroundings: _EnterSurroundings = nullcontext
     own: OwnLine | None
     if arguments.schedule is not None:
         own = find_stated_line(name, work, arguments.schedule, daemon.cron)
     else:
         own = find_own_line(name, work, daemon.cron)
         if not (daemon.is_ancestor or is_rerun):
-            surroundings = partial(_imitate_cron, own)
-    words, options = build_cron_job(cli, arguments, own, daemon, surroundings)
+            enter_surroundings = partial(_imitate_cron, own)
+    words, options = build_cron_job(cli, arguments, own, daemon, enter_surroundings)
     if own and own.invocation.outside:
         cause = f"The job did not run: a part of {own.place} is outside the quotes of -c."
         refusal = StartError(_describe_outside_part(own), ExitCode.USAGE, cause)
@@ -220,7 +220,7 @@ def build_cron_job(
     arguments: RunArguments,
     own: OwnLine | None,
     daemon: Daemon,
-    surroundings: Surroundings = nullcontext,
+    enter_surroundings: _EnterSurroundings = nullcontext,
 ) -> JobDefinition:
     """Return the job that ``gorilla cron`` runs for a line; ``crontab check`` asks the same.
 
@@ -229,7 +229,7 @@ def build_cron_job(
         arguments: The line's arguments, as typed.
         own: The crontab line. Only a job with ``--schedule`` may have none.
         daemon: The daemon that starts the line.
-        surroundings: Enters the variables and the directory of the line, unless this process has
+        enter_surroundings: Enters the line's variables and directory, unless this process has
             them. The daemon's zone is found outside, because the line's ``TZ`` is not the daemon's.
 
     Raises:
@@ -237,21 +237,25 @@ def build_cron_job(
         ValueError: A value is invalid; the message begins with its name.
 
     """
-    is_by_hand, schedule = daemon.is_bypassed, arguments.schedule
+    is_by_hand = daemon.is_bypassed
+    schedule, zone = arguments.schedule, arguments.time_zone
     if schedule is None:
         assert own is not None
         schedule, variables = _read_schedule(own), own.line.variables
     else:
         inherited = {"CRON_TZ"} if is_by_hand else {"CRON_TZ", "SHELL"}
-        with surroundings():
+        with enter_surroundings():
             variables = {name: os.environ[name] for name in inherited & os.environ.keys()}
-    has_zone = arguments.time_zone is not None or split_zone_prefix(schedule)[0]
-    zone = arguments.time_zone if has_zone else find_zone(daemon, variables)
-    with surroundings():
+    is_zone_stated = zone is not None or split_zone_prefix(schedule)[0]
+    if not is_zone_stated:
+        zone = find_zone(daemon, variables)
+    with enter_surroundings():
+        if not (is_zone_stated or zone):
+            zone = _name_masked_machine_zone()
         completed = replace(
             arguments,
             schedule=schedule,
-            time_zone=zone if has_zone else zone or _name_masked_machine_zone(),
+            time_zone=zone,
             skip_overdue=_skips_overdue(arguments),
             quiet=arguments.quiet or not is_by_hand,
         )
@@ -271,13 +275,16 @@ def build_cron_job(
 
 
 def _skips_overdue(arguments: RunArguments) -> bool:
-    stated = arguments.skip_overdue
-    return arguments.started_at is None if stated is None else stated
+    if arguments.skip_overdue is not None:
+        return arguments.skip_overdue
+    return arguments.started_at is None
 
 
 def _name_masked_machine_zone() -> str | None:
     """Return this machine's zone if a variable hides it; otherwise the client chooses it."""
-    return name_zone(None) if "TZ" in os.environ or "CRON_TZ" in os.environ else None
+    if "TZ" in os.environ or "CRON_TZ" in os.environ:
+        return name_zone(None)
+    return None
 
 
 def _read_schedule(own: OwnLine) -> str:
@@ -298,7 +305,9 @@ def _read_schedule(own: OwnLine) -> str:
 def _imitate_cron(own: OwnLine) -> Iterator[None]:
     """Take the variables and the directory that cron gives to the line; the run keeps them."""
     assigned = {word.text.partition("=")[0] for word in own.invocation.own.words}
-    os.environ.update({k: v for k, v in own.line.variables.items() if k not in assigned})
+    for name, value in own.line.variables.items():
+        if name not in assigned:
+            os.environ[name] = value
     has_directory = any(command.program == "cd" for command in own.invocation.before)
     if not (has_directory or os.environ.get(CRONTAB_VARIABLE)):
         with suppress(KeyError, OSError):
@@ -308,8 +317,9 @@ def _imitate_cron(own: OwnLine) -> Iterator[None]:
 
 def _choose_shell(daemon: Daemon, variables: Mapping[str, str]) -> str:
     """Return the shell that cron would have given the line to; a person's ``SHELL`` may differ."""
-    is_inherited = daemon.is_ancestor and daemon.cron is Cron.BUSYBOX
-    return (os.environ if is_inherited else variables).get("SHELL") or DEFAULT_SHELL
+    if daemon.is_ancestor and daemon.cron is Cron.BUSYBOX:
+        variables = os.environ  # busybox passes its choice on
+    return variables.get("SHELL") or DEFAULT_SHELL
 
 
 def _describe_outside_part(own: OwnLine) -> str:

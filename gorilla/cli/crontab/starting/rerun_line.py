@@ -81,17 +81,21 @@ def _choose_line(name: str, lines: Sequence[OwnLine], schedule: str | None) -> O
     """Return the line with ``schedule``, which only lines with different schedules need."""
     wanted = _read_schedule(lines[0]) if schedule is None else schedule
     matching = [own for own in lines if are_equal_schedules(_read_schedule(own), wanted)]
-    if matching and (schedule is not None or matching == lines):
-        return matching[0]
-    cause = "several schedules" if schedule is None else f"no line with the schedule {schedule!r}"
-    choices = [
-        f"For {own.place}: "
-        + format_command("gorilla job run", [name], "--schedule", _read_schedule(own))
-        for own in lines
-    ]
-    heading = f"{PROGRAM}: {name} has {cause} here, so nothing was run."
-    code = ExitCode.USAGE if schedule is None else ExitCode.NOT_FOUND
-    raise CommandError("\n".join([heading, *choices]), code)
+    if schedule is None and len(matching) < len(lines):
+        raise CommandError(_offer_lines(name, lines, "several schedules"), ExitCode.USAGE)
+    if not matching:
+        cause = f"no line with the schedule {schedule!r}"
+        raise CommandError(_offer_lines(name, lines, cause), ExitCode.NOT_FOUND)
+    return matching[0]
+
+
+def _offer_lines(name: str, lines: Sequence[OwnLine], cause: str) -> str:
+    """Say why no line was chosen, and give the command for each."""
+    sentences = [f"{PROGRAM}: {name} has {cause} here, so nothing was run."]
+    for own in lines:
+        command = format_command("gorilla job run", [name], "--schedule", _read_schedule(own))
+        sentences.append(f"For {own.place}: {command}")
+    return "\n".join(sentences)
 
 
 def _refuse_shared_line(

@@ -52,11 +52,12 @@ class RunRecords:
         record = "the cluster has recorded no new run" if job else "the job's outcome is unknown"
         sentences = [f"The line ended with exit code {code}, and {record}."]
         has_found_programs = code < ExitCode.NOT_EXECUTABLE
-        guard = _name_guard(invocation) if has_found_programs else ""
-        if guard:
-            sentences.append(f"Its guard, `{guard}`, also applies by hand.")
+        line_guard = _name_line_guard(invocation) if has_found_programs else ""
+        if line_guard:
+            sentences.append(f"Its guard, `{line_guard}`, also applies by hand.")
         # REFUSED is also the code of a start that has no attempt left.
-        if not (job and guard) or code == ExitCode.REFUSED:
+        is_explained = job and line_guard and code != ExitCode.REFUSED
+        if not is_explained:
             sentences.append(
                 "A gorilla that is older, or behind a program like sudo, skips a due time that is "
                 "done or has no attempt left; type its command to see why."
@@ -101,10 +102,10 @@ class RunRecords:
                 return client.jobs.show(self._name)
 
 
-def _name_guard(invocation: Invocation) -> str:
+def _name_line_guard(invocation: Invocation) -> str:
     """Return the condition before ``gorilla``; any program other than a setup step may be one."""
-    if guard := find_line_guard([*invocation.before, invocation.own]):
-        return guard.condition
+    if line_guard := find_line_guard([*invocation.before, invocation.own]):
+        return line_guard.condition
     for command in invocation.before:
         if command.arguments and command.program not in SETUP_PROGRAMS:
             return join_words(command)

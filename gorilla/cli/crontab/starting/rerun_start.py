@@ -177,8 +177,11 @@ class _Rerun:
                 f"See: {self._format_show_command()}",
                 ExitCode.CONFLICT,
             )
+        stated: int | None = self._start.schedule_fields.get("attempts")
+        if stated:
+            return stated
         stored = {schedule.schedule: schedule.attempts for schedule in self._before.schedules}
-        return self._start.schedule_fields.get("attempts") or stored.get(run.schedule or "") or 0
+        return stored.get(run.schedule or "") or 0
 
     def _make_start_with_limit(self, attempts: int) -> Recurrence:
         fields = {**self._start.schedule_fields, "attempts": attempts}
@@ -207,10 +210,17 @@ class _Rerun:
 
     # A due time that is done
 
+    def _find_done_run(self, error: AlreadyDone) -> JobRunBody | None:
+        if error.done is None:
+            return None
+        return _find_run(self._before, error.done.fencing_token)
+
     def _report_done(self, error: AlreadyDone) -> RerunReport:
-        done = _find_run(self._before, error.done.fencing_token) if error.done else None
-        has_several = done and self._before and len(self._before.schedules) > 1
-        schedule = ["--schedule", str(done.schedule)] if done and has_several else []
+        done = self._find_done_run(error)
+        has_several_schedules = self._before is not None and len(self._before.schedules) > 1
+        schedule = []
+        if done and has_several_schedules:
+            schedule = ["--schedule", str(done.schedule)]
         again = format_command("gorilla job run", [self._name], *schedule, "--again")
         sentences = [
             f"{self._name} did not run, because its latest due time is done: "
@@ -222,7 +232,7 @@ class _Rerun:
 
     def _run_again(self, job: LockedJob, error: AlreadyDone) -> RerunReport:
         """Run the command with the line's locks, but for no due time."""
-        done = _find_run(self._before, error.done.fencing_token) if error.done else None
+        done = self._find_done_run(error)
         if done and done.due_at_ms:
             due_at = datetime.fromtimestamp(done.due_at_ms // 1_000, UTC)
             os.environ[DUE_AT_VARIABLE] = due_at.astimezone(self._start.zone).isoformat()
@@ -257,7 +267,9 @@ class _Rerun:
             )
         sentences = [outcome, *self._describe_log(), *_describe_schedules_behind(after, run)]
         is_success = run is not None and run.outcome == "succeeded"
-        return RerunReport("\n".join(sentences), code if code or is_success else ExitCode.UNKNOWN)
+        if code == ExitCode.OK and not is_success:
+            code = ExitCode.UNKNOWN
+        return RerunReport("\n".join(sentences), code)
 
     def _describe_log(self) -> list[str]:
         log = self._options.log
@@ -268,8 +280,12 @@ class _Rerun:
 
 
 def _find_run(job: JobBody | None, fencing_token: int) -> JobRunBody | None:
-    runs = job.runs if job else ()
-    return next((run for run in runs if run.fencing_token == fencing_token), None)
+    if job is None:
+        return None
+    for run in job.runs:
+        if run.fencing_token == fencing_token:
+            return run
+    return None
 
 
 def _describe_schedules_behind(job: JobBody | None, own_run: JobRunBody | None) -> list[str]:
