@@ -116,6 +116,22 @@ def test_the_line_gets_what_cron_gives_and_a_done_due_time_runs_only_with_again(
     assert "could not be released" not in again[2]
 
 
+def test_the_due_time_is_always_in_utc_and_only_a_run_is_announced(machine):
+    start = "gorilla cron named --time-zone Asia/Tokyo -c true"
+    machine.schedule(start, variables="GORILLA_MACHINE=db-1")
+
+    ran, done = (" ".join(machine.run("gorilla job run named")[2].split()) for _ in range(2))
+
+    [run] = machine.get_job("named")["runs"]
+    due = f"{run['dueAt'].replace('T', ' ')} UTC"
+    assert f"Starting named for the due time {due}." in ran
+    assert f"recorded that for the due time {due}." in ran
+    assert f"is done: the run due {due} succeeded on db-1 at " in done
+    assert "Starting" not in done
+    assert "local time" not in ran + done
+    assert run["owner"] not in done
+
+
 @pytest.mark.parametrize("option", ["--attempts 1", ""], ids=["in the line", "only stored"])
 def test_each_repeat_gets_one_more_attempt_and_the_limit_stays(machine, option):
     name = f"limited-{len(option)}"

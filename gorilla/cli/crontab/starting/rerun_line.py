@@ -51,7 +51,8 @@ def rerun_line(cli: CliState, name: str, schedule: str | None, *, again: bool) -
         )
     if cli.given.endpoints or cli.given.context or cli.given.token:
         cli.out.warn("the line connects as it does under cron, not with this command's options.")
-    cli.out.say(f"Starting {name} from {own.place}.")
+    # Only the line's gorilla cron can tell whether the job starts.
+    cli.out.say(f"Found {name} in {own.place}.")
     report = _run_line(name, own, cron or Cron.DEBIAN, again=again)
     cli.out.say(report.text, "bad" if report.code else "")
     return report.code

@@ -36,6 +36,7 @@ from gorilla.cli.run.commands import (
 from gorilla.cli.run.job import LockedJob, StartError
 from gorilla.cli.run.lock import DUE_AT_VARIABLE, AcquiredLock
 from gorilla.cli.run.wrapper import WaitAborted
+from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client.errors import (
     AlreadyDone,
     AttemptsExhausted,
@@ -49,7 +50,7 @@ from gorilla.client.recurrence import Recurrence
 from gorilla.text.quantities import format_duration
 from gorilla.text.shell import format_command
 from gorilla.wire.jobs import JobBody, JobRunBody
-from gorilla.wire.schedules import ATTEMPTS_MAX, describe_label
+from gorilla.wire.schedules import ATTEMPTS_MAX
 
 
 def pop_rerun_request(name: str) -> RerunRequest | None:
@@ -143,7 +144,7 @@ class _Rerun:
         with suppress(GorillaError):
             self._restore_limit(self._cli.new_owner_name())
         fencing_token = lock.holds[0].fencing_token
-        self._cli.out.say(f"This is {describe_label(lock.held.label or '')}.")
+        self._cli.out.say(f"Starting {self._name} for the due time {_format_due_time(lock)}.")
         return self._report_run(fencing_token, job.run(lock).code)
 
     # Attempts
@@ -224,11 +225,20 @@ class _Rerun:
         again = format_command("gorilla job run", [self._name], *schedule, "--again")
         sentences = [
             f"{self._name} did not run, because its latest due time is done: "
-            f"{explain_error(error).sentence}",
+            f"{self._describe_done_run(error)}",
             *_describe_schedules_behind(self._before, done),
             f"To run the job anyway, under its lock: {again}",
         ]
         return RerunReport("\n".join(sentences), ExitCode.OK)
+
+    def _describe_done_run(self, error: AlreadyDone) -> str:
+        done = self._find_done_run(error)
+        if done is None:
+            return explain_error(error).sentence  # the job's records don't list that run
+        return (
+            f"the run due {format_label(done.label, self._before)} succeeded on "
+            f"{name_machine(done)} at {format_timestamp(done.at)} UTC."
+        )
 
     def _run_again(self, job: LockedJob, error: AlreadyDone) -> RerunReport:
         """Run the command with the line's locks, but for no due time."""
@@ -277,6 +287,14 @@ class _Rerun:
 
     def _format_show_command(self) -> str:
         return format_command("gorilla job show", [self._name])
+
+
+def _format_due_time(lock: AcquiredLock) -> str:
+    """Return the run's due time in UTC, as its outcome and ``gorilla job show`` name it."""
+    due_at = lock.held.due_at
+    if due_at is None:
+        return format_label(lock.held.label or "")
+    return f"{due_at.astimezone(UTC):%F %T} UTC"
 
 
 def _find_run(job: JobBody | None, fencing_token: int) -> JobRunBody | None:
