@@ -21,19 +21,31 @@ _NO_PROSE_PATTERN: Final = (
 
 def read_comment(crontab: Crontab, line: CronLine) -> str:
     """Return the paragraph of comments directly above a job as one line, or ""."""
+    paragraph = " ".join(_list_paragraph_above(crontab, line))
+    comment = textwrap.shorten(paragraph, DESCRIPTION_CHARS_MAX, placeholder=" ...")
+    if comment.isprintable() and re.search(r"\w", comment):
+        return comment
+    return ""
+
+
+def _list_paragraph_above(crontab: Crontab, line: CronLine) -> list[str]:
     paragraph: list[str] = []
     for index in reversed(range(line.number - 1)):
         text = crontab.lines[index].strip()
         if text == ACCEPT_MARK:
             continue
-        if not text.startswith("#") or re.match(_NO_PROSE_PATTERN, text.lstrip("# \t")):
+        if not _is_prose_comment(text):
             break
-        if words := text.strip(_DECORATION):
+        words = text.strip(_DECORATION)
+        if words:
             paragraph.insert(0, words)
         elif paragraph:
-            break
-    comment = textwrap.shorten(" ".join(paragraph), DESCRIPTION_CHARS_MAX, placeholder=" ...")
-    return comment if comment.isprintable() and re.search(r"\w", comment) else ""
+            break  # a rule like `# -----` ends the paragraph above, but may also underline it
+    return paragraph
+
+
+def _is_prose_comment(text: str) -> bool:
+    return text.startswith("#") and not re.match(_NO_PROSE_PATTERN, text.lstrip("# \t"))
 
 
 def add_description(line: CronLine, description: str, cron: Cron | None) -> CronLine | None:
@@ -42,15 +54,22 @@ def add_description(line: CronLine, description: str, cron: Cron | None) -> Cron
     if len(invocations) != 1 or invocations[0].name is None:
         return None
     start = f" cron {invocations[0].name.text} "
-    empty = line._replace(head="", command="")
-    option = empty.with_shell_text(f"--description {quote_line(description)}", cron or Cron.DEBIAN)
+    option = _escape_for_cron(f"--description {quote_line(description)}", cron or Cron.DEBIAN)
     described = line._replace(command=line.command.replace(start, f"{start}{option} ", 1))
     # The lowest limit of all daemons, because the crontab may be copied to other machines.
-    if count_bytes(described.command) > Cron.DEBIAN.command_bytes_max or is_notifier(described):
+    if count_bytes(described.command) > Cron.DEBIAN.command_bytes_max:
         return None
-    readers = [cron] if cron else list(Cron)
-    is_exact = all(_read_description(described, reader) == description for reader in readers)
-    return described if is_exact else None
+    # A description with the words "job notify" would disguise the line.
+    if is_notifier(described):
+        return None
+    for reader in [cron] if cron else Cron:
+        if _read_description(described, reader) != description:
+            return None
+    return described
+
+
+def _escape_for_cron(text: str, cron: Cron) -> str:
+    return CronLine(0, "", "", "", "", {}).with_shell_text(text, cron)
 
 
 def _read_description(line: CronLine, cron: Cron) -> str | None:

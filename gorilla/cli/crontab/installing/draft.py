@@ -1,6 +1,10 @@
-"""Writes the crontab that ``gorilla crontab install`` proposes, and prints nothing."""
+"""Writes the crontab that ``gorilla crontab install`` proposes, and prints nothing.
 
-from collections.abc import Iterator, Mapping, Sequence
+The *source* is the crontab that the user knows, and the *draft* is its converted form. Marks move
+the draft's lines down, so messages use the source's numbers.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.converting.conversion import Conversion, Decisions, convert_crontab
@@ -9,7 +13,7 @@ from gorilla.cli.crontab.converting.wrapping import NewJob
 from gorilla.cli.crontab.findings import Finding, FindingKind
 from gorilla.cli.crontab.installing.descriptions import add_description, read_comment
 from gorilla.cli.crontab.installing.notifier import NotifierOptions
-from gorilla.cli.crontab.options import PREFIX_DEFAULT, is_plain_prefix
+from gorilla.cli.crontab.installing.prefixes import list_job_names
 from gorilla.cli.crontab.reading.invocations import find_invocations, is_notifier, may_use_gorilla
 from gorilla.cli.crontab.reading.lines import (
     Cron,
@@ -43,7 +47,28 @@ class Draft(NamedTuple):
 
     @classmethod
     def copy(cls, source: Crontab) -> "Draft":
+        """Return a draft that changes nothing."""
         return cls(source, {number: number for number in range(1, len(source.lines) + 1)})
+
+    def find_source_number(self, draft_number: int) -> int:
+        """Return 0 for a line that only the draft has, and for the whole crontab."""
+        return self.source_numbers.get(draft_number, 0)
+
+    def explain_unconverted_lines(self) -> dict[int, str]:
+        """Return why each line that could not be converted was left, by the source's numbers."""
+        reasons = {}
+        for note in self.notes:
+            if note.kind is FindingKind.UNCONVERTED:
+                reasons[note.line] = note.text
+        return reasons
+
+    def describe_finding(self, finding: Finding) -> str:
+        """Describe a finding of the draft's check with the number that the user knows."""
+        source_number = self.find_source_number(finding.line)
+        description = finding._replace(line=source_number).describe()
+        if finding.line and not source_number:
+            return f"the notifier's new line: {description}"
+        return description
 
 
 class Drafter:
@@ -70,32 +95,24 @@ class Drafter:
         self._notifier = notifier
 
     def take_better_line(self, doubt: Finding) -> None:
-        lines = list(self.source.lines)
-        lines[doubt.line - 1] = doubt.better
-        self.source = _parse_lines(lines)
+        texts = list(self.source.lines)
+        texts[doubt.line - 1] = doubt.better
+        self.source = _parse_lines(texts)
 
     def write(self) -> Draft:
         decisions = Decisions(writes_certain=True, choose_options=_choose_options, local=self.local)
         conversion = self._convert(self.source, decisions)
-        crontab = _parse_lines(conversion.text.split("\n")[:-1])
-        # The marks come last, so that accepting one doubt doesn't undo a certain better line.
-        if accepted := [new.number for old, new in self._pair(crontab) if old in self.accepted]:
-            marked = self._convert(crontab, Decisions(accepted=accepted))
-            crontab = _parse_lines(marked.text.split("\n")[:-1])
+        crontab = _parse_text(conversion.text)
+        # In a second conversion, so that accepting one doubt doesn't undo a certain better line.
+        crontab = self._mark_accepted_lines(crontab)
         crontab = self._add_descriptions(crontab)
-        lines = dict(self._pair(crontab))
-        self._require_local(crontab, lines)
-        unconverted = {number for number, line in lines.items() if _is_unconverted(crontab, line)}
+        self._require_local_marks(crontab)
         return Draft(
-            self._add_notifier(crontab),
-            self._trace_lines(crontab),
-            [one for one in conversion.doubts if one.line not in self.accepted],
-            conversion.settled,
-            [
-                one
-                for one in conversion.notes
-                if one.kind is not FindingKind.UNCONVERTED or one.line in unconverted
-            ],
+            crontab=self._add_notifier(crontab),
+            source_numbers=self._trace_source_numbers(crontab),
+            doubts=[doubt for doubt in conversion.doubts if doubt.line not in self.accepted],
+            settled=conversion.settled,
+            notes=self._select_notes(conversion.notes, crontab),
         )
 
     def propose_descriptions(self, draft: Draft) -> dict[int, str]:
@@ -103,7 +120,7 @@ class Drafter:
         proposals = {}
         # The notifier's new line is the last, and has no original.
         for original, line in zip(self._original.jobs, draft.crontab.jobs, strict=False):
-            if not _is_unconverted(self._original, original):
+            if not _needs_conversion(self._original, original):
                 continue
             comment = read_comment(self._original, original)
             if comment and add_description(line, comment, self._cron):
@@ -112,12 +129,14 @@ class Drafter:
 
     def list_lost_lines(self, installed: Crontab, draft: Draft) -> list[str]:
         """Return the installed jobs and variables that the draft has in no form."""
-        kept, names = {*self.source.lines, *draft.crontab.lines}, list_job_names(draft.crontab)
-        converted = _parse_lines(self._convert(installed, Decisions()).text.split("\n")[:-1])
-        for old, new in zip(installed.jobs, converted.jobs, strict=True):
-            if names.intersection(_list_names(new)):
-                kept.add(old.head + old.command)
-        return [text for _, text in _list_effective_lines(installed) if text not in kept]
+        kept = {*self.source.lines, *draft.crontab.lines}
+        drafted_names = list_job_names(draft.crontab.jobs)
+        # An installed `backup` is kept by a draft with `gorilla cron cron/backup-1f2e3d -c backup`.
+        converted = _parse_text(self._convert(installed, Decisions()).text)
+        for line, converted_line in zip(installed.jobs, converted.jobs, strict=True):
+            if drafted_names & list_job_names([converted_line]):
+                kept.add(line.head + line.command)
+        return [text for text in _list_effective_lines(installed).values() if text not in kept]
 
     def _convert(self, crontab: Crontab, decisions: Decisions) -> Conversion:
         return convert_crontab(
@@ -129,77 +148,93 @@ class Drafter:
             decisions=decisions,
         )
 
-    def _pair(self, crontab: Crontab) -> Iterator[tuple[int, CronLine]]:
-        """Yield the number of each job in the source, and its line in the converted crontab."""
-        return zip((line.number for line in self.source.jobs), crontab.jobs, strict=True)
+    def _index_jobs_by_source_number(self, crontab: Crontab) -> dict[int, CronLine]:
+        """A conversion adds only comments, so both crontabs have their jobs in the same order."""
+        source_numbers = [line.number for line in self.source.jobs]
+        return dict(zip(source_numbers, crontab.jobs, strict=True))
 
-    def _trace_lines(self, crontab: Crontab) -> dict[int, int]:
-        pairs = zip(_list_effective_lines(crontab), _list_effective_lines(self.source), strict=True)
-        return {new: old for (new, _), (old, _) in pairs}
+    def _trace_source_numbers(self, crontab: Crontab) -> dict[int, int]:
+        draft_numbers = _list_effective_lines(crontab).keys()
+        source_numbers = _list_effective_lines(self.source).keys()
+        return dict(zip(draft_numbers, source_numbers, strict=True))
 
-    def _require_local(self, crontab: Crontab, lines: Mapping[int, CronLine]) -> None:
+    def _mark_accepted_lines(self, crontab: Crontab) -> Crontab:
+        if not self.accepted:
+            return crontab
+        jobs = self._index_jobs_by_source_number(crontab)
+        draft_numbers = {jobs[number].number for number in self.accepted}
+        return _parse_text(self._convert(crontab, Decisions(accepted=draft_numbers)).text)
+
+    def _add_descriptions(self, crontab: Crontab) -> Crontab:
+        texts = list(crontab.lines)
+        jobs = self._index_jobs_by_source_number(crontab)
+        for number, description in self.descriptions.items():
+            if described := add_description(jobs[number], description, self._cron):
+                texts[described.number - 1] = described.head + described.command
+        return _parse_lines(texts)
+
+    def _require_local_marks(self, crontab: Crontab) -> None:
+        jobs = self._index_jobs_by_source_number(crontab)
         for number in sorted(self.local):
-            if not is_marked_local(crontab, lines[number]):
+            if not is_marked_local(crontab, jobs[number]):
                 raise CommandError(
                     f"Line {number} can't be made local automatically. Remove gorilla from the "
                     f"line, and put `{LOCAL_MARK}` above it."
                 )
 
-    def _add_descriptions(self, crontab: Crontab) -> Crontab:
-        texts = list(crontab.lines)
-        for number, line in self._pair(crontab):
-            description = self.descriptions.get(number)
-            if description and (described := add_description(line, description, self._cron)):
-                texts[line.number - 1] = described.head + described.command
-        return _parse_lines(texts)
-
     def _add_notifier(self, crontab: Crontab) -> Crontab:
-        is_wanted = self._notifier.destinations and crontab.jobs
-        if not is_wanted or any(map(is_notifier, crontab.jobs)):
+        if not self._notifier.has_destination or not crontab.jobs:
+            return crontab
+        if any(is_notifier(line) for line in crontab.jobs):
             return crontab
         line = self._notifier.write_line(crontab, self._prefix, self._cron)
         return _parse_lines([*crontab.lines, line])
 
-
-def infer_prefix(crontab: Crontab) -> str:
-    """Return the prefix that the converted jobs share, so that a new line joins them."""
-    prefixes = {name[: name.rfind("/") + 1] for name in list_job_names(crontab)}
-    prefix = prefixes.pop() if len(prefixes) == 1 else ""
-    return prefix if is_plain_prefix(prefix) and prefix else PREFIX_DEFAULT
-
-
-def list_job_names(crontab: Crontab) -> set[str]:
-    """Return the names in the lines of ``gorilla cron``."""
-    return {name for line in crontab.jobs for name in _list_names(line)}
+    def _select_notes(self, notes: Iterable[Finding], crontab: Crontab) -> list[Finding]:
+        """Drop the notes on lines that need no conversion, such as those that use gorilla."""
+        unconverted = set()
+        for number, line in self._index_jobs_by_source_number(crontab).items():
+            if _needs_conversion(crontab, line):
+                unconverted.add(number)
+        selected = []
+        for note in notes:
+            if note.kind is FindingKind.UNCONVERTED and note.line not in unconverted:
+                continue
+            selected.append(note)
+        return selected
 
 
 def _choose_options(job: NewJob) -> list[str]:
     """Derive the options from the line alone, so that all machines write the same."""
-    # A machine whose guard fails must not use up the only attempt.
-    options = [] if job.has_line_guard else ["--attempts", "1"]
-    # A dead machine's lease then ends before the start for the next due time gives up.
-    if (interval_s := find_shortest_interval_s(job.line.schedule)) < LEASE_S_DEFAULT:
+    options = []
+    # With `is-primary && backup`, a machine that is not the primary must not use the only attempt.
+    if not job.has_line_guard:
+        options += ["--attempts", "1"]
+    # With */2, a dead machine's lease then ends before the start two minutes later gives up.
+    interval_s = find_shortest_interval_s(job.line.schedule)
+    if interval_s < LEASE_S_DEFAULT:
         options += ["--timeout", f"{interval_s // _MINUTE_S}m"]
     return options
 
 
-def _list_names(line: CronLine) -> list[str]:
-    return [
-        one.name.text for one in find_invocations(line) if one.name and one.subcommand == "cron"
-    ]
-
-
-def _is_unconverted(crontab: Crontab, line: CronLine) -> bool:
+def _needs_conversion(crontab: Crontab, line: CronLine) -> bool:
+    """Return whether the line would run on every machine, although no mark says that it should."""
     uses_gorilla = find_invocations(line) or may_use_gorilla(line) or is_notifier(line)
-    return not (uses_gorilla or is_marked_local(crontab, line))
+    return not uses_gorilla and not is_marked_local(crontab, line)
 
 
-def _list_effective_lines(crontab: Crontab) -> list[tuple[int, str]]:
-    return [one for one in enumerate(crontab.lines, start=1) if not is_comment_or_blank(one[1])]
+def _list_effective_lines(crontab: Crontab) -> dict[int, str]:
+    """Return the text of each line that is not blank or a comment, by its number."""
+    numbered = enumerate(crontab.lines, start=1)
+    return {number: text for number, text in numbered if not is_comment_or_blank(text)}
 
 
-def _parse_lines(lines: Sequence[str]) -> Crontab:
+def _parse_lines(texts: Iterable[str]) -> Crontab:
+    return _parse_text("".join(f"{text}\n" for text in texts))
+
+
+def _parse_text(text: str) -> Crontab:
     try:
-        return parse_crontab("".join(f"{x}\n" for x in lines).encode(errors="surrogateescape"))
+        return parse_crontab(text.encode(errors="surrogateescape"))
     except ValueError as error:
         raise CommandError(f"The converted crontab {error}.") from error

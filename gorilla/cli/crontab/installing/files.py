@@ -48,21 +48,22 @@ class InstallFiles:
             yield
 
     def save_backup(self, content: bytes) -> Path:
-        path = self.directory / f"backup-{max(self._list_backups(), default=0) + 1}"
+        path = self.directory / f"backup-{max(self._list_backup_numbers(), default=0) + 1}"
         write_private_file(path, content)
         return path
 
     def read_backups(self) -> list[Crontab]:
         """Return the backups that can still be read, the oldest first."""
         backups = []
-        for number in self._list_backups():
+        for number in self._list_backup_numbers():
             with suppress(OSError, ValueError):
                 backups.append(parse_crontab((self.directory / f"backup-{number}").read_bytes()))
         return backups
 
     def prune_backups(self) -> None:
         """Keep the latest backups, and the first, which is the crontab from before Gorilla."""
-        for number in self._list_backups()[1 : 1 - BACKUPS_MAX]:
+        after_first = self._list_backup_numbers()[1:]
+        for number in after_first[: -(BACKUPS_MAX - 1)]:
             (self.directory / f"backup-{number}").unlink(missing_ok=True)
 
     @property
@@ -76,9 +77,13 @@ class InstallFiles:
     def forget_proof(self) -> None:
         self._proof_record.unlink(missing_ok=True)
 
-    def _list_backups(self) -> list[int]:
-        names = (re.fullmatch(r"backup-([0-9]+)", path.name) for path in self.directory.iterdir())
-        return sorted(int(found[1]) for found in names if found)
+    def _list_backup_numbers(self) -> list[int]:
+        numbers = []
+        for path in self.directory.iterdir():
+            found = re.fullmatch(r"backup-([0-9]+)", path.name)
+            if found:
+                numbers.append(int(found[1]))
+        return sorted(numbers)
 
 
 def write_private_file(path: Path, content: bytes) -> None:

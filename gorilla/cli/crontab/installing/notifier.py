@@ -27,31 +27,35 @@ class NotifierOptions(NamedTuple):
     heartbeat_file: str | None
 
     @property
-    def destinations(self) -> int:
-        values = self.webhook_file, self.webhook, self.notify_command
-        return sum(value is not None for value in values) + self.notify_mail
+    def has_destination(self) -> bool:
+        return self._count_destinations() > 0
 
     def validate(self, cli: CliState) -> None:
-        if self.destinations > 1:
+        if self._count_destinations() > 1:
             raise CommandError(
                 "Give one of --webhook-file, --webhook, --notify-command and --notify-mail."
             )
-        if self.heartbeat_file is not None and not self.destinations:
+        if self.heartbeat_file is not None and not self.has_destination:
             raise CommandError("--heartbeat-file needs a destination, such as --webhook-file.")
         if self.notify_command is not None and not self.notify_command.strip():
             raise CommandError("--notify-command is empty, so messages would be lost.")
         if not all(word.isprintable() for word in self.list_words()):
             raise CommandError("The notifier's command and files must fit on one crontab line.")
+        # The notifier's own validation of the URLs and files.
         choose_destination(cli, cli.out, self.webhook_file, self.webhook, None)
         choose_heartbeat(self.heartbeat_file, None)
 
     def list_words(self) -> list[str]:
         """Return the options for ``gorilla job notify``, with paths that work under cron."""
-        webhook_file = self.webhook_file if self.webhook is None else _locate_url_file()
-        files = {"--webhook-file": webhook_file, "--heartbeat-file": self.heartbeat_file}
-        words = ["-c", self.notify_command] if self.notify_command else []
-        for name, file in files.items():
-            words += [name, str(Path(file).absolute())] if file else []
+        words = []
+        if self.notify_command:
+            words += ["-c", self.notify_command]
+        if self.webhook is not None:
+            words += ["--webhook-file", str(_locate_url_file())]
+        elif self.webhook_file:
+            words += ["--webhook-file", str(Path(self.webhook_file).absolute())]
+        if self.heartbeat_file:
+            words += ["--heartbeat-file", str(Path(self.heartbeat_file).absolute())]
         return words
 
     def write_line(self, crontab: Crontab, prefix: str, cron: Cron | None) -> str:
@@ -59,9 +63,14 @@ class NotifierOptions(NamedTuple):
         line = CronLine(0, "* * * * * ", "", "* * * * *", "", crontab.variables)
         program = locate_gorilla(line)
         program = shutil.which(program, path=line.variables.get("PATH", DEFAULT_PATH)) or program
-        scope = ["--prefix", prefix] if prefix else []
-        text = shell_join(program, "job", "notify", *scope, *self.list_words())
-        return line.with_shell_text(text, cron or Cron.DEBIAN)
+        words = [program, "job", "notify"]
+        if prefix:
+            words += ["--prefix", prefix]
+        return line.with_shell_text(shell_join(*words, *self.list_words()), cron or Cron.DEBIAN)
+
+    def _count_destinations(self) -> int:
+        values = self.webhook_file, self.webhook, self.notify_command
+        return sum(value is not None for value in values) + int(self.notify_mail)
 
 
 class UrlFile:
@@ -69,10 +78,14 @@ class UrlFile:
 
     def __init__(self, url: str | None) -> None:
         self.path = _locate_url_file()
-        self._content = None if url is None else os.fsencode(f"{url}\n")
+        self._content: bytes | None = None
         self._stored: bytes | None = None
+        """The file's content, unless the file is missing or only provided for the check."""
+        if url is None:
+            return
+        self._content = os.fsencode(f"{url}\n")
         with suppress(FileNotFoundError):
-            self._stored = None if url is None else self.path.read_bytes()
+            self._stored = self.path.read_bytes()
 
     def is_changed_for(self, crontab: Crontab) -> bool:
         """Return whether the URL is new, and the crontab's notifier would read it."""
@@ -93,6 +106,7 @@ class UrlFile:
                 self.path.unlink(missing_ok=True)
 
     def store(self) -> None:
+        """Make the new URL permanent; a file that was provided already has it."""
         assert self._content is not None
         if self._stored is not None:
             write_private_file(self.path, self._content)

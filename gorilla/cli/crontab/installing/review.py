@@ -1,16 +1,16 @@
 """Checks a draft, and has each of its doubtful lines decided before anything is installed."""
 
-import sys
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
-from typing import Final
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from typing import Final, NoReturn
 
 import click
 
 from gorilla.cli.crontab.checking.report import CheckReport
 from gorilla.cli.crontab.converting.doubts import advise_once
-from gorilla.cli.crontab.findings import Finding, FindingKind
+from gorilla.cli.crontab.findings import Finding
 from gorilla.cli.crontab.installing.draft import Draft, Drafter
+from gorilla.cli.crontab.installing.obstacles import Obstacles, find_obstacles
 from gorilla.cli.crontab.reading.invocations import may_use_gorilla
 from gorilla.cli.crontab.reading.lines import Crontab
 from gorilla.cli.crontab.reading.marks import ACCEPT_MARK, LOCAL_MARK
@@ -28,166 +28,127 @@ _ANSWERS: Final = {
 }
 
 
-@contextmanager
-def review_drafts(
-    drafter: Drafter,
-    check: Callable[[Crontab], AbstractContextManager[CheckReport]],
-    out: Output,
-    *,
-    accept: Collection[str],
-    may_ask: bool,
-) -> Iterator[tuple[Draft, CheckReport]]:
-    """Provide the first draft without a problem or a doubt, with the report of its check.
+class Review:
+    """Writes and checks one draft after another, until one has no problem and no doubt."""
 
-    Raises:
-        CommandError: A line has a problem, or a doubt was not decided.
+    def __init__(
+        self,
+        drafter: Drafter,
+        check: Callable[[Crontab], AbstractContextManager[CheckReport]],
+        out: Output,
+        *,
+        accept: Collection[str],
+        may_ask: bool,
+    ) -> None:
+        """``accept`` has the values of ``--accept``."""
+        self._drafter = drafter
+        self._check = check
+        self._out = out
+        self._lines_to_accept = select_lines(drafter.source, accept)
+        self._may_ask = may_ask
 
-    """
-    selected = select_lines(drafter.source, accept)
-    may_ask = may_ask and sys.stdin is not None and sys.stdin.isatty()
-    with _settle_draft(drafter, check, out, selected, may_ask=may_ask) as (draft, report):
-        if not (may_ask and _offer_descriptions(out, drafter, draft)):
-            yield draft, report
-            return
-    with _settle_draft(drafter, check, out, selected, may_ask=may_ask) as described:
-        yield described
+    def run(self, cleanup: ExitStack) -> tuple[Draft, CheckReport]:
+        """Return the final draft and the report of its check, whose clients ``cleanup`` closes.
 
+        Raises:
+            CommandError: A line has a problem, or a doubt was not decided.
 
-@contextmanager
-def _settle_draft(
-    drafter: Drafter,
-    check: Callable[[Crontab], AbstractContextManager[CheckReport]],
-    out: Output,
-    selected: set[int],
-    *,
-    may_ask: bool,
-) -> Iterator[tuple[Draft, CheckReport]]:
-    """``selected`` are the lines whose doubts ``--accept`` decides."""
-    while True:  # each round needs a new decision
-        draft = drafter.write()
-        with check(draft.crontab) as report:
-            doubts, problems = _group_doubts(draft, report), _list_problems(draft, report)
-            if not (doubts or problems):
-                yield draft, report
-                return
-        acceptable = {at for at, line in doubts.items() if all(x.can_be_accepted for x in line)}
-        if accepted := (acceptable & selected) - drafter.accepted:
-            drafter.accepted |= accepted
-            continue
-        # A decision may also solve a problem of its own line, but no answer should be in vain.
-        troubled = {*doubts, *(draft.source_numbers.get(one.line) for one in problems)}
-        if not (may_ask and troubled <= acceptable):
-            raise _build_refusal(out, drafter.source, draft, doubts, problems)
-        for line_doubts in doubts.values():
-            _ask(out, drafter, line_doubts)
+        """
+        draft, report = self._settle_draft(cleanup)
+        if not self._may_ask:
+            return draft, report
+        proposals = self._drafter.propose_descriptions(draft)
+        if proposals and self._confirm_descriptions(proposals):
+            self._drafter.descriptions = proposals
+            return self._settle_draft(cleanup)
+        return draft, report
 
+    def _settle_draft(self, cleanup: ExitStack) -> tuple[Draft, CheckReport]:
+        while True:  # each round needs a new decision
+            draft = self._drafter.write()
+            with ExitStack() as clients:
+                report = clients.enter_context(self._check(draft.crontab))
+                obstacles = find_obstacles(draft, report)
+                if obstacles.is_empty:
+                    cleanup.enter_context(clients.pop_all())
+                    return draft, report
+            self._collect_decisions(draft, obstacles)
 
-def describe_finding(draft: Draft, finding: Finding) -> str:
-    """Describe a finding with the number that its line has in the user's own crontab."""
-    number = draft.source_numbers.get(finding.line, 0)
-    place = "the notifier's new line: " if finding.line and not number else ""
-    return place + finding._replace(line=number).describe()
+    def _collect_decisions(self, draft: Draft, obstacles: Obstacles) -> None:
+        """Give the drafter new decisions, from ``--accept`` or from the user; or else refuse."""
+        accepted_by_option = obstacles.acceptable_lines & self._lines_to_accept
+        if accepted_by_option - self._drafter.accepted:
+            self._drafter.accepted |= accepted_by_option
+        elif self._may_ask and obstacles.may_be_cleared_by_answers:
+            for number, doubts in obstacles.doubts.items():
+                self._ask_about_line(number, doubts)
+        else:
+            self._refuse_draft(draft, obstacles)
 
+    def _ask_about_line(self, number: int, doubts: Sequence[Finding]) -> None:
+        self._show_doubts(number, doubts)
+        advised = doubts[0]  # only the first has a remedy
+        answers = dict(_ANSWERS)
+        if not advised.better:
+            del answers["w"]
+        menu = "".join(f"  {key}: {meaning}\n" for key, meaning in answers.items())
+        answer = click.prompt(f"{menu}Your choice", type=click.Choice(list(answers)), err=True)
+        if answer == "w":
+            self._drafter.take_better_line(advised)
+        elif answer == "a":
+            self._drafter.accepted.add(number)
+        elif answer == "l":
+            self._drafter.local.add(number)
+        else:
+            raise CommandError("Nothing was changed.", ExitCode.CONFLICT)
 
-def _list_problems(draft: Draft, report: CheckReport) -> list[Finding]:
-    """Another schedule is no problem here, because an edit is what the installation is for."""
-    found = (one for one in report.findings if one.grade == "problem")
-    problems = [one for one in found if one.kind is not FindingKind.OTHER_SCHEDULE]
-    troubled = {one.line for one in problems}
-    return sorted([*problems, *(x for x in _refuse_unconverted(draft) if x.line not in troubled)])
+    def _confirm_descriptions(self, proposals: dict[int, str]) -> bool:
+        out = self._out
+        out.say("These comments can describe their jobs in messages and on the web page:")
+        for number, description in proposals.items():
+            out.say(f"  line {number}: {description}")
+        out.say("They would leave this machine, and everybody who may see a job could read them.")
+        return click.confirm("Use them as descriptions?", err=True)
 
+    def _refuse_draft(self, draft: Draft, obstacles: Obstacles) -> NoReturn:
+        """Show each doubt with the ways to decide it, and each problem, and end the command."""
+        for number, doubts in obstacles.doubts.items():
+            self._show_doubts(number, advise_once(doubts, obstacles.problem_lines))
+            can_accept = all(doubt.can_be_accepted for doubt in doubts)
+            for way in _list_ways_to_decide(self._drafter.source, number, can_accept=can_accept):
+                self._out.say(f"  {way}")
+        for problem in obstacles.problems:
+            self._out.say(draft.describe_finding(problem).expandtabs(1), "bad")
+        tasks = []
+        if obstacles.problems:
+            tasks.append(f"correct {format_count(len(obstacles.problems), 'problem')}")
+        if obstacles.doubts:
+            tasks.append(f"decide about {format_count(len(obstacles.doubts), 'doubtful line')}")
+        raise CommandError(
+            f"Nothing was changed. First {' and '.join(tasks)}, then run the command again.",
+            ExitCode.CONFLICT,
+        )
 
-def _refuse_unconverted(draft: Draft) -> Iterator[Finding]:
-    """A job must not run on every machine unless the user has said so."""
-    reasons = {note.line: note.text for note in draft.notes if note.kind is FindingKind.UNCONVERTED}
-    for line in draft.crontab.jobs:
-        reason = reasons.get(draft.source_numbers.get(line.number, 0))
-        if reason and line.schedule != "@reboot":
-            text = (
-                f"it can't be converted, so it would run on every machine: {reason}. If it belongs "
-                f"to each machine, put `{LOCAL_MARK}` above it, or select it with --local TEXT"
-            )
-            yield Finding(line.number, "problem", text)
-
-
-def _group_doubts(draft: Draft, report: CheckReport) -> dict[int, list[Finding]]:
-    """Return the doubts of the conversion and of the check, by the source's lines."""
-    checked = [one._replace(line=draft.source_numbers[one.line]) for one in report.doubts]
-    unique = {(one.line, one.kind): one for one in (*checked, *draft.doubts)}
-    groups: dict[int, list[Finding]] = {}
-    for doubt in advise_once(unique.values()):
-        groups.setdefault(doubt.line, []).append(doubt)
-    return groups
-
-
-def _show_doubts(out: Output, source: Crontab, doubts: Sequence[Finding]) -> None:
-    number = doubts[0].line
-    out.say(f"line {number} is doubtful: {source.lines[number - 1].expandtabs(1)}", "warn")
-    for doubt in doubts:
-        out.say(f"  Why: {doubt.full_text.expandtabs(1)}")
-
-
-def _ask(out: Output, drafter: Drafter, doubts: Sequence[Finding]) -> None:
-    _show_doubts(out, drafter.source, doubts)
-    better = next((one for one in doubts if one.better), None)
-    keys = [key for key in _ANSWERS if better or key != "w"]
-    menu = "".join(f"  {key}: {_ANSWERS[key]}\n" for key in keys)
-    answer = click.prompt(f"{menu}Your choice", type=click.Choice(keys), err=True)
-    if answer == "w" and better:
-        drafter.take_better_line(better)
-    elif answer == "a":
-        drafter.accepted.add(doubts[0].line)
-    elif answer == "l":
-        drafter.local.add(doubts[0].line)
-    else:
-        raise CommandError("Nothing was changed.", ExitCode.CONFLICT)
+    def _show_doubts(self, number: int, doubts: Sequence[Finding]) -> None:
+        text = self._drafter.source.lines[number - 1]
+        self._out.say(f"line {number} is doubtful: {text.expandtabs(1)}", "warn")
+        for doubt in doubts:
+            self._out.say(f"  Why: {doubt.full_text.expandtabs(1)}")
 
 
-def _offer_descriptions(out: Output, drafter: Drafter, draft: Draft) -> bool:
-    """Show the comments above the new jobs, and return whether the user takes them."""
-    proposals = drafter.propose_descriptions(draft)
-    if not proposals:
-        return False
-    out.say("These comments can describe their jobs in messages and on the web page:")
-    for number, description in proposals.items():
-        out.say(f"  line {number}: {description}")
-    out.say("They would leave this machine, and everybody who may see a job could read them.")
-    if not click.confirm("Use them as descriptions?", err=True):
-        return False
-    drafter.descriptions = proposals
-    return True
-
-
-def _build_refusal(
-    out: Output,
-    source: Crontab,
-    draft: Draft,
-    doubts: Mapping[int, Sequence[Finding]],
-    problems: Sequence[Finding],
-) -> CommandError:
-    """Show each problem, and each doubt with the ways to decide it."""
-    advised = {draft.source_numbers.get(problem.line, 0) for problem in problems}
-    for line_doubts in doubts.values():
-        _show_doubts(out, source, advise_once(line_doubts, advised))
-        for advice in _advise(source, line_doubts):
-            out.say(f"  {advice}")
-    for problem in problems:
-        out.say(describe_finding(draft, problem).expandtabs(1), "bad")
-    tasks = [f"correct {format_count(len(problems), 'problem')}"] if problems else []
-    tasks += [f"decide about {format_count(len(doubts), 'doubtful line')}"] if doubts else []
-    return CommandError(
-        f"Nothing was changed. First {' and '.join(tasks)}, then run the command again.",
-        ExitCode.CONFLICT,
-    )
-
-
-def _advise(source: Crontab, doubts: Sequence[Finding]) -> Iterator[str]:
-    line = next(one for one in source.jobs if one.number == doubts[0].line)
+def _list_ways_to_decide(source: Crontab, number: int, *, can_accept: bool) -> Iterator[str]:
+    line = next(line for line in source.jobs if line.number == number)
     selector = find_selector(source, line)
+    if can_accept:
+        yield _describe_way(f"keep it as it is, put `{ACCEPT_MARK}` above it", "--accept", selector)
+    edit = f"put `{LOCAL_MARK}` above it"
     # Above a converted line, the mark alone would be a contradiction.
-    removal = "remove gorilla from it and " if may_use_gorilla(line) else ""
-    ways = {"--local": f"run it on every machine, {removal}put `{LOCAL_MARK}` above it"}
-    if all(one.can_be_accepted for one in doubts):
-        ways = {"--accept": f"keep it as it is, put `{ACCEPT_MARK}` above it", **ways}
-    for name, way in ways.items():
-        yield f"To {way}, or add {name} {shell_quote(selector)}" if selector else f"To {way}."
+    if may_use_gorilla(line):
+        edit = f"remove gorilla from it and {edit}"
+    yield _describe_way(f"run it on every machine, {edit}", "--local", selector)
+
+
+def _describe_way(way: str, option: str, selector: str) -> str:
+    if not selector:
+        return f"To {way}."
+    return f"To {way}, or add {option} {shell_quote(selector)}"

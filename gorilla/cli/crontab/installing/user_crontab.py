@@ -7,7 +7,8 @@ import tempfile
 import time
 from typing import Final
 
-from gorilla.cli.crontab.reading.daemon import find_program
+from gorilla.cli.crontab.reading.daemon import CRONTAB_VARIABLE, Daemon, find_program
+from gorilla.cli.crontab.reading.lines import Cron
 from gorilla.cli.crontab.reading.own_line import LISTING_TIMEOUT_S, read_user_crontab
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.terminal.times import wall_clock_now
@@ -25,6 +26,11 @@ _ADVICE: Final = "Look at crontab -l."
 
 class CutCrontabError(CommandError):
     """Only the beginning of a crontab is installed, and the previous one could not be put back."""
+
+
+def is_crontab_a_file(daemon: Daemon) -> bool:
+    """Return whether the jobs are in a plain file, which the program ``crontab`` doesn't manage."""
+    return bool(os.environ.get(CRONTAB_VARIABLE)) or daemon.cron is Cron.SUPERCRONIC
 
 
 class UserCrontab:
@@ -89,9 +95,7 @@ class UserCrontab:
 
     def _write(self, content: bytes | None) -> str:
         """Install ``content``, read the result, and return what the program ``crontab`` said."""
-        # Cron notices a change by the file's time, in whole seconds.
-        if int(now_s := wall_clock_now().timestamp()) == self._written_at_s:
-            time.sleep(1 - now_s % 1)
+        self._wait_for_new_second()
         self.require_unchanged()
         reason = _run_crontab(content)
         self._written_at_s = int(wall_clock_now().timestamp())
@@ -102,9 +106,17 @@ class UserCrontab:
             raise CommandError(text, ExitCode.UNKNOWN) from error
         return reason
 
+    def _wait_for_new_second(self) -> None:
+        """Cron notices a change by the file's time, and would miss a second one in that second."""
+        now_s = wall_clock_now().timestamp()
+        if int(now_s) == self._written_at_s:
+            time.sleep(1 - now_s % 1)
+
     def _has_content(self, content: bytes | None) -> bool:
-        if not content or self.content is None:
-            return not (content or self.content)
+        if not content:
+            return not self.content
+        if self.content is None:
+            return False
         return self.content.endswith(content)  # some programs add a header of their own
 
 

@@ -1,6 +1,5 @@
 """``gorilla crontab uninstall``: gives a user's jobs back to plain cron, and tells the cluster."""
 
-import os
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Final
@@ -8,20 +7,19 @@ from typing import Final
 import click
 import msgspec
 
-from gorilla.cli.crontab.installing.files import InstallFiles
-from gorilla.cli.crontab.installing.plan import describe_departure, show_difference
-from gorilla.cli.crontab.installing.proof import remove_proof_lines, strip_proof_lines
-from gorilla.cli.crontab.installing.signals import defer_signals, exit_on_hangup
-from gorilla.cli.crontab.installing.steps import (
+from gorilla.cli.crontab.installing.changes import (
+    back_up_and_replace,
     leave_schedules,
-    replace_crontab,
     show_undo_command,
 )
-from gorilla.cli.crontab.installing.user_crontab import UserCrontab
+from gorilla.cli.crontab.installing.files import InstallFiles
+from gorilla.cli.crontab.installing.preview import show_difference
+from gorilla.cli.crontab.installing.proof_lines import parse_without_proof_lines, remove_proof_lines
+from gorilla.cli.crontab.installing.signals import defer_signals, exit_on_hangup
+from gorilla.cli.crontab.installing.user_crontab import UserCrontab, is_crontab_a_file
 from gorilla.cli.crontab.options import refuse_connection_options
 from gorilla.cli.crontab.reading.daemon import CRONTAB_VARIABLE, find_daemon
-from gorilla.cli.crontab.reading.lines import Cron, Crontab, parse_crontab
-from gorilla.cli.crontab.uninstalling.cluster import ClusterSurvey, drop_outcome
+from gorilla.cli.crontab.uninstalling.cluster import ClusterSurvey, drop_nothing_was_done
 from gorilla.cli.crontab.uninstalling.draft import PlainDraft
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.invocation import CliState
@@ -63,7 +61,7 @@ def uninstall(cli: CliState, /, *, yes: bool) -> None:
     """
     daemon, files = find_daemon(), InstallFiles()
     refuse_connection_options(cli.given)
-    if os.environ.get(CRONTAB_VARIABLE) or daemon.cron is Cron.SUPERCRONIC:
+    if is_crontab_a_file(daemon):
         raise CommandError(
             f"This command works with the program crontab, but supercronic and the lines under "
             f"{CRONTAB_VARIABLE} read a file. Edit that file, and run gorilla job leave NAME for "
@@ -71,23 +69,16 @@ def uninstall(cli: CliState, /, *, yes: bool) -> None:
         )
     with exit_on_hangup(), files.locked(), ExitStack() as cleanup:
         installed = UserCrontab()
-        draft = PlainDraft(_parse(installed.content or b""), daemon.cron)
+        draft = PlainDraft(parse_without_proof_lines(installed.content or b""), daemon.cron)
         _require_exact_lines(draft, cli.out)
         survey = ClusterSurvey(draft, daemon, cli.given.deadline, cleanup)
         survey.examine(files.read_backups())
         _show_plan(draft, survey, cli.out)
-        outcome = _Outcome(changed=draft.is_changed or bool(survey.departures))
-        if outcome.changed:
-            cli.confirm("Install this crontab?" if draft.is_changed else "Go on?", yes=yes)
-        _carry_out(draft, survey, installed, files, outcome, cli.out)
-        cli.out.show(outcome)
-
-
-def _parse(content: bytes) -> Crontab:
-    try:
-        return parse_crontab(strip_proof_lines(content))
-    except ValueError as error:
-        raise CommandError(f"The crontab {error}.") from error
+        if draft.is_changed:
+            cli.confirm("Install this crontab?", yes=yes)
+        elif survey.departures:
+            cli.confirm("Go on?", yes=yes)
+        cli.out.show(_Uninstallation(draft, survey, installed, files, cli.out).run())
 
 
 def _require_exact_lines(draft: PlainDraft, out: Output) -> None:
@@ -103,8 +94,8 @@ def _require_exact_lines(draft: PlainDraft, out: Output) -> None:
 
 def _show_plan(draft: PlainDraft, survey: ClusterSurvey, out: Output) -> None:
     show_difference(draft.source, draft.crontab, out)
-    departures = map(describe_departure, survey.departures)
-    for text in (*_describe_lines(draft), *departures, *survey.other_schedules):
+    departures = [departure.describe() for departure in survey.departures]
+    for text in (*_describe_lines(draft), *departures, *survey.kept_schedules):
         out.say(text)
     for text in (*draft.warnings, *survey.warnings):
         out.warn(text)
@@ -119,9 +110,10 @@ def _show_plan(draft: PlainDraft, survey: ClusterSurvey, out: Output) -> None:
 
 
 def _describe_lines(draft: PlainDraft) -> Iterator[str]:
-    for name, numbers in sorted(draft.dropped.items()):
-        lines = f"line{'s' if numbers[1:] else ''} {', '.join(map(str, numbers))}"
-        yield f"{name} is dropped from {lines}{_LOST_EFFECTS.get(name, '')}."
+    for option, numbers in sorted(draft.dropped_options.items()):
+        noun = "line" if len(numbers) == 1 else "lines"
+        listed = ", ".join(map(str, numbers))
+        yield f"{option} is dropped from {noun} {listed}{_LOST_EFFECTS.get(option, '')}."
     for line in draft.notifiers:
         yield f"line {line.number} is the notifier, and is removed."
     names = sorted(name for name in draft.crontab.variables if name.startswith("GORILLA_"))
@@ -129,47 +121,66 @@ def _describe_lines(draft: PlainDraft) -> Iterator[str]:
         yield f"The crontab still sets {', '.join(names)}; remove what no job needs."
 
 
-def _carry_out(
-    draft: PlainDraft,
-    survey: ClusterSurvey,
-    installed: UserCrontab,
-    files: InstallFiles,
-    outcome: _Outcome,
-    out: Output,
-) -> None:
-    is_unwrapped = False
-    try:
-        with defer_signals():
-            if draft.is_changed:
-                backup = replace_crontab(installed, draft.crontab, files, out)
-                outcome.backup = str(backup)
-                out.say("Installed the crontab without Gorilla's jobs.")
-                show_undo_command(backup, out)
-            else:
-                installed.require_unchanged()
-                remove_proof_lines(installed)
-                out.say("The crontab has no job or notifier of Gorilla.")
-            is_unwrapped = True
-        files.prune_backups()
-        outcome.left_schedules = _tell_cluster(survey, out)
-    except BaseException:
-        if is_unwrapped:
-            out.say(
-                "Not finished: the cluster may still expect jobs from this machine, and report "
-                "them as missed. To finish, run the same command again.",
-                "warn",
-            )
-        raise
+class _Uninstallation:
+    """The steps after the user's consent. Each can be repeated, so a second run finishes them."""
 
+    def __init__(
+        self,
+        draft: PlainDraft,
+        survey: ClusterSurvey,
+        installed: UserCrontab,
+        files: InstallFiles,
+        out: Output,
+    ) -> None:
+        self._draft = draft
+        self._survey = survey
+        self._installed = installed
+        self._files = files
+        self._out = out
+        self._outcome = _Outcome(changed=draft.is_changed or bool(survey.departures))
 
-def _tell_cluster(survey: ClusterSurvey, out: Output) -> int:
-    """Return the number of schedules that were left; one failed cluster doesn't stop the others."""
-    try:
-        leave_schedules(survey.departures, out)
-    except GorillaError as error:
-        sentence, code = explain_error(error)
-        text = f"Not all schedules are known to be left: {drop_outcome(sentence)}"
-        raise CommandError(text, code) from error
-    if survey.failure:
-        raise CommandError(f"The cluster was not told: {survey.failure}", ExitCode.CONFLICT)
-    return len(survey.departures)
+    def run(self) -> _Outcome:
+        is_unwrapped = False
+        try:
+            # A deferred signal is raised at the end of this block, after the crontab is changed.
+            with defer_signals():
+                if self._draft.is_changed:
+                    self._replace_crontab()
+                else:
+                    self._keep_crontab()
+                is_unwrapped = True
+            self._files.prune_backups()
+            self._leave_schedules()
+        except BaseException:
+            if is_unwrapped:
+                self._out.say(
+                    "Not finished: the cluster may still expect jobs from this machine, and report "
+                    "them as missed. To finish, run the same command again.",
+                    "warn",
+                )
+            raise
+        return self._outcome
+
+    def _replace_crontab(self) -> None:
+        backup = back_up_and_replace(self._installed, self._draft.crontab, self._files, self._out)
+        self._outcome.backup = str(backup)
+        self._out.say("Installed the crontab without Gorilla's jobs.")
+        show_undo_command(backup, self._out)
+
+    def _keep_crontab(self) -> None:
+        self._installed.require_unchanged()
+        remove_proof_lines(self._installed)
+        self._out.say("The crontab has no job or notifier of Gorilla.")
+
+    def _leave_schedules(self) -> None:
+        """Tell the clusters that were reached, and only then report one that was not."""
+        survey = self._survey
+        try:
+            leave_schedules(survey.departures, self._out)
+        except GorillaError as error:
+            sentence, code = explain_error(error)
+            text = f"Not all schedules are known to be left: {drop_nothing_was_done(sentence)}"
+            raise CommandError(text, code) from error
+        if survey.failure:
+            raise CommandError(f"The cluster was not told: {survey.failure}", ExitCode.CONFLICT)
+        self._outcome.left_schedules = len(survey.departures)

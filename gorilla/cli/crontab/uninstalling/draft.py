@@ -32,7 +32,7 @@ class PlainDraft:
         refusals: Why a line can't be unwrapped exactly.
         unwrapped: The jobs that have lost ``gorilla``.
         notifiers: The lines that are removed.
-        dropped: For each option that has no equivalent, the lines that had it.
+        dropped_options: For each option that has no equivalent, the lines that had it.
         warnings: What a user must know about a line that stays, or that a tool writes.
 
     """
@@ -41,7 +41,7 @@ class PlainDraft:
         self.refusals: dict[int, str] = {}
         self.unwrapped: list[Unwrapped] = []
         self.notifiers: list[CronLine] = []
-        self.dropped: dict[str, list[int]] = defaultdict(list)
+        self.dropped_options: dict[str, list[int]] = defaultdict(list)
         self.warnings: list[str] = []
         self.source = source
         self._cron = cron
@@ -49,7 +49,7 @@ class PlainDraft:
         self._texts = dict(enumerate(source.lines, start=1))
         for line in source.jobs:
             try:
-                self._edit(line.move_option_to_head() if cron is Cron.CRONIE else line)
+                self._edit_line(line.move_option_to_head() if cron is Cron.CRONIE else line)
             except InexactError as error:
                 self.refusals[line.number] = str(error)
         self._warn_of_comments()
@@ -60,54 +60,67 @@ class PlainDraft:
     def is_changed(self) -> bool:
         return bool(self.unwrapped or self.notifiers)
 
-    def _edit(self, line: CronLine) -> None:
-        number, unwrapped = line.number, self._unwrap(line)
-        plain = unwrapped.line
-        if _is_only_notifier(plain, self._cron):
-            self.notifiers.append(line)
-            del self._texts[number]
-            # Under the notifier's label, Ansible would overwrite the next job.
-            if labels_next_line(self._texts.get(number - 1, "")):
-                del self._texts[number - 1]
+    def list_unwrapped_names(self) -> list[str]:
+        names: list[str] = []
+        for unwrapped in self.unwrapped:
+            words = [invocation.name for invocation in unwrapped.invocations]
+            names += [word.text for word in words if word]
+        return names
+
+    def _edit_line(self, line: CronLine) -> None:
+        unwrapped = self._unwrap(line)
+        if _is_only_notifier(unwrapped.line, self._cron):
+            self._remove_notifier(line)
         else:
-            self._check_remainder(plain)
+            self._check_remainder(unwrapped.line)
             if not unwrapped.invocations:
                 return
-            self.unwrapped.append(unwrapped)
-            self._texts[number] = plain.head + plain.command
-            for name in unwrapped.dropped_options:
-                self.dropped[name].append(number)
+            self._replace_job(unwrapped)
         # The local marks stay, because a later installation must not convert their lines.
-        if self._texts.get(number - 1) == ACCEPT_MARK:
-            del self._texts[number - 1]
-        if tool := self._tools.get(number):
+        if self._texts.get(line.number - 1) == ACCEPT_MARK:
+            del self._texts[line.number - 1]
+        if tool := self._tools.get(line.number):
             self.warnings.append(
-                f"{tool} writes line {number}, and will put gorilla back; make the same change in "
-                f"the source of {tool}."
+                f"{tool} writes line {line.number}, and will put gorilla back; make the same "
+                f"change in the source of {tool}."
             )
 
+    def _remove_notifier(self, line: CronLine) -> None:
+        self.notifiers.append(line)
+        del self._texts[line.number]
+        # Under the notifier's label, Ansible would overwrite the next job.
+        if labels_next_line(self._texts.get(line.number - 1, "")):
+            del self._texts[line.number - 1]
+
+    def _replace_job(self, unwrapped: Unwrapped) -> None:
+        plain = unwrapped.line
+        self.unwrapped.append(unwrapped)
+        self._texts[plain.number] = plain.head + plain.command
+        for option in unwrapped.dropped_options:
+            self.dropped_options[option].append(plain.number)
+
     def _unwrap(self, line: CronLine) -> Unwrapped:
-        cron, *others = [self._cron] if self._cron else Cron
+        """Take gorilla out of the line, and prefer the exact text from before its conversion."""
+        cron = self._cron or Cron.DEBIAN
         unwrapped = unwrap_line(line, cron)
-        if any(unwrap_line(line, other).line != unwrapped.line for other in others):
-            raise InexactError("no cron daemon was found, and they differ in how they read it")
-        original = recover_original(line, cron) if unwrapped.invocations else None
-        return unwrapped._replace(line=original) if original else unwrapped
+        if self._cron is None:
+            _require_same_under_all_daemons(line, unwrapped.line)
+        if not unwrapped.invocations:
+            return unwrapped
+        if original := recover_original(line, cron):
+            return unwrapped._replace(line=original)
+        return unwrapped
 
     def _check_remainder(self, line: CronLine) -> None:
         """Refuse a job or a notifier that is still there, and warn of any other use of Gorilla."""
-        text = line.shell_text(self._cron or Cron.DEBIAN)
-        try:
-            text = text[: parse_shell_line(text, {}).end]
-        except ShellSyntaxError:
-            text = line.command
-        is_left = re.search(_JOB_PATTERN, text) or is_notifier(line._replace(command=text))
-        if is_left and not is_marked_local(self.source, line):
+        text = _read_without_comment(line, self._cron or Cron.DEBIAN)
+        has_start = re.search(_JOB_PATTERN, text) or is_notifier(line._replace(command=text))
+        if has_start and not is_marked_local(self.source, line):
             raise InexactError(
                 "it seems to start a job or a notifier that can't be separated from the rest; to "
                 f"keep the line as it is, put `{LOCAL_MARK}` above it"
             )
-        if is_left or re.search(_GORILLA_PATTERN, text):
+        if has_start or re.search(_GORILLA_PATTERN, text):
             self.warnings.append(
                 f"line {line.number} still uses gorilla, for something other than a job's "
                 "schedule, and needs the cluster."
@@ -122,17 +135,37 @@ class PlainDraft:
                 )
 
 
+def _require_same_under_all_daemons(line: CronLine, plain: CronLine) -> None:
+    for cron in Cron:
+        if unwrap_line(line, cron).line != plain:
+            raise InexactError("no cron daemon was found, and they differ in how they read it")
+
+
+def _read_without_comment(line: CronLine, cron: Cron) -> str:
+    """Return the text that the shell runs, or the whole command if the shell would refuse it."""
+    text = line.shell_text(cron)
+    try:
+        return text[: parse_shell_line(text, {}).end]
+    except ShellSyntaxError:
+        return line.command
+
+
 def _is_only_notifier(line: CronLine, cron: Cron | None) -> bool:
-    """Return whether the line starts a notifier, and its other commands only serve that one."""
+    """Return whether the line starts a notifier, and its other commands only serve that one.
+
+    That is so in ``cd /srv && gorilla job notify | mail anna``, but not with ``; backup`` after it.
+    """
     notifier = find_notifier(line, cron)
     if notifier is None:
         return False
-    if not all(one.program in SETUP_PROGRAMS or is_test([one]) for one in notifier.before):
-        return False
+    for command in notifier.before:
+        if command.program not in SETUP_PROGRAMS and not is_test([command]):
+            return False
     commands = parse_shell_line(line.shell_text(cron or Cron.DEBIAN), {}).commands
     operator = notifier.own.operator
     for command in commands[len(notifier.before) + 1 :]:
-        if command.words and operator not in {*PIPES, "&&", "||"}:
+        depends_on_previous = operator in {*PIPES, "&&", "||"}
+        if command.words and not depends_on_previous:
             return False
         operator = command.operator
     return True

@@ -31,33 +31,50 @@ _CONDITIONAL_PATTERN: Final = r"if (.*?); then (.*); fi"
 
 def recover_original(line: CronLine, cron: Cron) -> CronLine | None:
     """Return the line whose conversion has this line's name, work and log; or None."""
-    escaped, rest = line.split_command(cron)
-    # Supercronic unescapes nothing, so the words have the backslashes of the original.
-    found = find_invocations(line._replace(command=escaped), Cron.SUPERCRONIC, {})
-    if len(found) != 1 or not _is_whole_line(found[0]):
+    invocation = _find_written_invocation(line, cron)
+    if invocation is None or invocation.name is None or not _is_whole_line(invocation):
         return None
-    invocation = found[0]
-    digest = split_digest(invocation.name.text)[1] if invocation.name else ""
-    tail = escaped[invocation.arguments[-1].end :]
-    job_input = rest if (tail + rest).startswith("%") else ""
-    for job in _list_candidates(escaped, invocation) if digest else ():
+    digest = split_digest(invocation.name.text)[1]
+    if not digest:
+        return None
+    written, rest = line.split_command(cron)
+    ending = written[invocation.arguments[-1].end :] + rest
+    # The digest covers the job's input, but not a comment.
+    job_input = rest if ending.startswith("%") else ""
+    for job in _list_candidates(written, invocation):
         if split_digest(propose_name("", line.user, job + job_input, ()))[1] != digest:
             continue
-        original = line._replace(command=job + tail + rest)
+        original = line._replace(command=job + ending)
         if _converts_to(original, invocation, cron):
             return original
     return None
 
 
+def _find_written_invocation(line: CronLine, cron: Cron) -> Invocation | None:
+    """Return the line's only invocation, whose words keep the crontab's backslashes."""
+    written = line._replace(command=line.split_command(cron)[0])
+    # Supercronic unescapes nothing.
+    invocations = find_invocations(written, Cron.SUPERCRONIC, {})
+    if len(invocations) != 1:
+        return None
+    return invocations[0]
+
+
 def _is_whole_line(invocation: Invocation) -> bool:
+    """Return whether ``gorilla`` has work, and nothing stands before or after it."""
     own = invocation.own
-    has_more = invocation.before or own.operator or own.redirections or own.keywords
-    return bool(invocation.work) and own.words[0] == invocation.program and not has_more
+    if invocation.before or own.keywords or own.words[0] != invocation.program:
+        return False
+    if own.operator or own.redirections:
+        return False
+    return bool(invocation.work)
 
 
 def _list_candidates(text: str, invocation: Invocation) -> Iterator[str]:
+    """Yield each text that a conversion could have turned into this work and log."""
     work = invocation.work[-1]
     works = [work]
+    # The conversion writes `[ A ] && job` as `if [ A ]; then job; fi`.
     if conditional := re.fullmatch(_CONDITIONAL_PATTERN, work):
         works.append(f"{conditional[1]} && {conditional[2]}")
     log = invocation.options.get("--log")
@@ -87,11 +104,10 @@ def _converts_to(original: CronLine, invocation: Invocation, cron: Cron) -> bool
         decisions=Decisions(writes_certain=True),
     )
     converted = line._replace(command=conversion.text.removeprefix(line.head).removesuffix("\n"))
-    escaped = converted._replace(command=converted.split_command(cron)[0])
-    found = find_invocations(escaped, Cron.SUPERCRONIC, {})
-    return len(found) == 1 and _describe_work(found[0]) == _describe_work(invocation)
+    expected = _find_written_invocation(converted, cron)
+    return expected is not None and _identify_work(expected) == _identify_work(invocation)
 
 
-def _describe_work(invocation: Invocation) -> tuple[bool, list[str], str | None]:
+def _identify_work(invocation: Invocation) -> tuple[bool, list[str], str | None]:
     log = invocation.options.get("--log")
     return invocation.line is None, invocation.work, log.text if log else None

@@ -236,7 +236,7 @@ def test_only_notifiers_and_accept_marks_go_and_other_uses_of_gorilla_are_named(
     draft = PlainDraft(parse("\n".join([*kept, *others, ""])), Cron.DEBIAN)
 
     assert list(draft.crontab.lines) == [*kept, "@daily a", "@daily a || true"]
-    assert (draft.refusals, draft.dropped) == ({}, {"--and": [6], "--max-runtime": [6, 8]})
+    assert (draft.refusals, draft.dropped_options) == ({}, {"--and": [6], "--max-runtime": [6, 8]})
     assert [" ".join(text.split()[:4]) for text in draft.warnings] == [
         "line 2 still uses",
         "line 4 still uses",
