@@ -24,6 +24,11 @@ def holders(api: RunningApi, lock: str = "db") -> list[int]:
     return sorted(lease.fencing_token for lease in api.node.replica.table.holders(lock))
 
 
+async def until_extended(held: Any) -> None:
+    token = held.token
+    await eventually(lambda: held.token != token, "the lock is extended")
+
+
 @contextlib.asynccontextmanager
 async def threads(count: int) -> AsyncIterator[list[Thread]]:
     """Yield ``count`` worker threads, as of a web framework, that each run a given function."""
@@ -92,12 +97,12 @@ async def test_with_block_that_lost_its_lock_does_not_release_the_next_holders_l
 
 async def test_exit_from_an_unrelated_thread_releases_nothing_until_all_with_blocks_exit():
     async with running_api() as api, threads(3) as (one, two, three), blocking(api) as client:
-        places = client.semaphore("db", limit=2, timeout=1)
-        await one(places.__enter__)
-        await two(places.__enter__)
+        places = client.semaphore("db", limit=2, timeout=6)
+        holds = [await one(places.__enter__), await two(places.__enter__)]
         with pytest.raises(RuntimeError, match="keep the result of acquire"):
             await three(places.__exit__, None, None, None)
-        await asyncio.sleep(1.5)
+        for held in holds:
+            await until_extended(held)
         assert len(holders(api)) == 2
 
         await three(places.__exit__, None, None, None)
@@ -130,8 +135,8 @@ async def test_exit_stack_releases_its_own_hold_from_another_thread():
 
 async def test_lock_stays_held_when_its_exit_stack_is_garbage_collected():
     async with running_api() as api, threads(1) as (one,), blocking(api) as client:
-        held = await one(contextlib.ExitStack().enter_context, client.lock("db", timeout=0.5))
-        await asyncio.sleep(1)
+        held = await one(contextlib.ExitStack().enter_context, client.lock("db", timeout=6))
+        await until_extended(held)
         assert holders(api) == [held.fencing_token]
 
 

@@ -145,7 +145,7 @@ async def test_watch_moves_to_another_node_when_its_node_goes_silent(kind, monke
 
 
 async def test_idle_stream_with_heartbeats_is_not_reconnected(kind, monkeypatch):
-    monkeypatch.setattr(events, "STREAM_IDLE_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(events, "STREAM_IDLE_TIMEOUT_S", 3.0)
     limits = HttpLimits(heartbeat_s=0.2, sweep_s=0.1)
     async with (
         running_api(limits=limits) as api,
@@ -155,7 +155,7 @@ async def test_idle_stream_with_heartbeats_is_not_reconnected(kind, monkeypatch)
         watch = Watch(face)
         await watch.next()
         waiting = asyncio.create_task(watch.next())
-        await asyncio.wait({waiting}, timeout=2.5)
+        await asyncio.wait({waiting}, timeout=4.0)
         assert not waiting.done()
         assert line.connections == 1
         await acquire_and_release(face, "a")

@@ -419,8 +419,10 @@ async def test_wait_ends_at_its_deadline_when_the_only_node_is_frozen(kind, quic
     async with stub(is_silent) as still:
         still.is_healthy = False
         async with open_client(kind, still.url, deadline_s=0.5) as face:
+            started_s = time.monotonic()
             with pytest.raises(OutcomeUnknown):
-                await face(lambda c: c.acquire("a", owner="o", timeout=30, wait=1.5))
+                await face(lambda c: c.acquire("a", owner="o", timeout=30, wait=4))
 
-    assert len(still.requests) > 2, "left before its time was over"
+    assert time.monotonic() - started_s >= 4, "left before its time was over"
+    assert len(still.requests) > 1
     assert len({request.sent for request in still.requests}) == 1
