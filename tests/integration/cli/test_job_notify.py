@@ -8,14 +8,17 @@ import signal
 import socket
 import ssl
 import subprocess
+import sys
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from gorilla.cli.failures import ExitCode
+from gorilla.cli.jobs import notify
 from gorilla.cli.jobs.notifier import checks, destinations, outages, rounds
 from gorilla.cli.jobs.notifier.checks import Notifier, name_lock
 from gorilla.cli.jobs.notifier.destinations import ShellLine, Webhook
@@ -582,6 +585,53 @@ def test_a_test_passes_while_another_notifier_holds_the_lock(failed):
     failed.hold_lock()
 
     assert failed.notify("--test").code == ExitCode.OK
+
+
+def test_a_job_outside_the_prefix_is_neither_reported_nor_counted(site):
+    site.run("01 21:00")
+    site.run("01 21:00", "web/report", failure="no space")
+
+    assert site.check("01 21:01") == []
+    assert "sees 1 scheduled job." in site.notify("--test").err
+
+
+def test_a_check_that_nobody_overtakes_fetches_the_changes_once_and_writes_no_file(
+    failed, monkeypatch
+):
+    fetch, fetched = Notifier._fetch_changes, []
+
+    def count_and_fetch(notifier, since_ms):
+        fetched.append(since_ms)
+        return fetch(notifier, since_ms)
+
+    monkeypatch.setattr(Notifier, "_fetch_changes", count_and_fetch)
+
+    assert (failed.titles("02 21:01"), len(fetched)) == (["db/backup failed"], 1)
+    assert list_state_files("*") == []
+
+
+@pytest.mark.parametrize(("signal_number", "code"), [(signal.SIGTERM, 0), (signal.SIGHUP, 129)])
+def test_an_hourly_notifier_renews_its_checkpoint_earlier_and_logs_that_it_cannot(
+    site, monkeypatch, signal_number, code
+):
+    site.run("01 21:00")
+    site.check("01 21:01")
+    site.shell.done("policy", "set", "db/.", "--owner", "cron")
+    # A signal ends the first pause, as the command's own handler would.
+    pause = SimpleNamespace(sleep=lambda _: sys.exit(128 + signal_number))
+    monkeypatch.setattr(notify, "time", pause)
+    assert site.check("01 21:09") == []
+
+    ran = site.notify("--every", "1h", XDG_STATE_HOME="/dev/null")
+
+    assert (ran.code, "can't use its lock, and saved no checkpoint" in ran.err) == (code, True)
+
+
+def test_notifiers_of_two_contexts_report_their_failures_separately(site):
+    for context in ("staging", "production", "staging"):
+        site.notify("--outage-after=0", "--context", context)
+
+    assert [message["event"] for message in site.receiver.take()] == ["unavailable"] * 2
 
 
 def test_a_notifier_without_a_prefix_watches_all_jobs(site):

@@ -64,7 +64,7 @@ def schedule(expression: str = DAILY, time_zone: str = "UTC") -> ScheduleBody:
 def response(*changes: JobChangeBody, **fields: Any) -> JobChangesBody:
     kinds = [body.kind for body in changes]
     counts = {kind: kinds.count(kind) for kind in kinds}
-    defaults = {"counts": counts, "problems": 0, "until": "", "until_ms": START_MS}
+    defaults: dict[str, Any] = {"counts": counts, "problems": 0, "until": "", "until_ms": START_MS}
     return JobChangesBody(changes=changes, **defaults | fields)
 
 

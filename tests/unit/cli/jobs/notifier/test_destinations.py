@@ -4,11 +4,12 @@ import base64
 import io
 import socket
 import threading
+from contextlib import contextmanager
 
 import pytest
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.jobs.notifier.destinations import ShellLine, StandardOutput, Webhook
+from gorilla.cli.jobs.notifier.destinations import Heartbeat, ShellLine, StandardOutput, Webhook
 from gorilla.cli.jobs.notifier.messages import Message
 from gorilla.cli.terminal.output import Output
 from tests.support.cli.invoking import DEAD
@@ -62,18 +63,46 @@ def test_a_failure_behind_a_proxy_may_be_the_proxys(monkeypatch):
     assert "the webhook or its proxy could not be reached" in explain_failure(Webhook(DEAD))
 
 
-def test_a_server_that_responds_without_http_may_have_got_the_message():
+@contextmanager
+def responding(data):
+    """Yield the URL of a server that sends ``data``, and then waits until the client leaves."""
+
     def respond():
         with server.accept()[0] as connection:
-            connection.sendall(b"hello\r\n")
+            connection.sendall(data)
             while connection.recv(4_096):
                 continue
 
     with socket.create_server(("127.0.0.1", 0)) as server:
         thread = threading.Thread(target=respond, daemon=True)
         thread.start()
-        text = explain_failure(Webhook(f"http://127.0.0.1:{server.getsockname()[1]}"))
+        yield f"http://127.0.0.1:{server.getsockname()[1]}"
         thread.join()
+
+
+def test_a_webhooks_status_counts_even_if_its_body_never_arrives():
+    with responding(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n") as url:
+        assert Webhook(url).deliver(MESSAGE) is None
+
+
+def test_a_monitors_error_is_reported_even_if_its_body_never_arrives():
+    head = b"HTTP/1.1 500 Broken\r\nContent-Length: 2\r\n\r\n"
+    with responding(head) as url, pytest.raises(CommandError, match="status 500"):
+        Heartbeat(url).send()
+
+
+def test_a_message_is_declared_as_json_but_a_heartbeat_has_no_content():
+    with receiving() as receiver:
+        Webhook(receiver.url).deliver(MESSAGE)
+        Heartbeat(receiver.url).send()
+
+    types = [request.headers["Content-Type"] for request in receiver.requests]
+    assert types == ["application/json", None]
+
+
+def test_a_server_that_responds_without_http_may_have_got_the_message():
+    with responding(b"hello\r\n") as url:
+        text = explain_failure(Webhook(url))
 
     assert text == (
         "The message may not have been delivered: the webhook gave no valid response "
