@@ -946,7 +946,6 @@ def test_the_webhooks_certificate_is_verified(failed, tmp_path):
         (["--webhook", f"http:///{SECRET}"], ExitCode.USAGE),
         (["--webhook", f"http://127.0.0.1:0/{SECRET}"], ExitCode.USAGE),
         (["--page-url", "https://locks.example/#/jobs"], ExitCode.USAGE),
-        (["--heartbeat", f"{DEAD}/{SECRET}", "--heartbeat-file", "/dev/null"], ExitCode.USAGE),
     ],
 )
 def test_a_wrong_destination_is_an_error_without_the_url(shell, options, code):

@@ -2,6 +2,7 @@
 
 import base64
 import io
+import os
 import socket
 import threading
 from contextlib import contextmanager
@@ -11,9 +12,11 @@ import pytest
 from gorilla.cli.failures import CommandError
 from gorilla.cli.jobs.notifier.destinations import Heartbeat, ShellLine, StandardOutput, Webhook
 from gorilla.cli.jobs.notifier.messages import Message
+from gorilla.cli.jobs.notify import choose_heartbeat
 from gorilla.cli.terminal.output import Output
-from tests.support.cli.invoking import DEAD
+from tests.support.cli.invoking import DEAD, RUN_S_MAX
 from tests.support.cli.webhooks import receiving
+from tests.support.waiting import until
 
 MESSAGE = Message(event="test", title="Test", topic="Jobs", ok=True)
 
@@ -49,6 +52,21 @@ def test_a_failed_command_is_explained_by_its_end(line, end):
     text = explain_failure(ShellLine(line, wants_json=False))
 
     assert text == f"The message was not delivered: the command {end}."
+
+
+def test_a_mailer_that_goes_on_in_the_background_is_not_killed(tmp_path):
+    os.mkfifo(tmp_path / "go")
+    with (tmp_path / "go").open("r+b", buffering=0) as go:
+        ShellLine(f"cd {tmp_path}; (read _ < go; touch sent) &", wants_json=False).deliver(MESSAGE)
+        go.write(b"\n")
+
+        until((tmp_path / "sent").exists, "the mailer has finished", RUN_S_MAX)
+
+
+def test_a_heartbeat_has_a_file_or_a_url_but_not_both():
+    assert choose_heartbeat(None, DEAD) is not None
+    with pytest.raises(CommandError, match="Give one of"):
+        choose_heartbeat("/dev/null", DEAD)
 
 
 def test_a_webhook_that_refuses_the_connection_has_certainly_got_no_message():
