@@ -38,7 +38,7 @@ class _Machine:
     @property
     def is_reported_as_away(self) -> bool:
         # If the machine has started any job since, the earlier warning was only about one line.
-        return self.missing_from_ms > 0 and self.last_due_ms <= self.missing_from_ms
+        return self.last_due_ms <= self.missing_from_ms
 
     @cached_property
     def downtime_ms(self) -> range:
@@ -157,16 +157,14 @@ def _find_finished_absence_ms(
     gaps_ms = []
     for status, starter in starters:
         gap_ms = range(starter.absent_after_wall_ms + 1, starter.returned_wall_ms)
-        if _was_warning(job, status, starter, gap_ms):
+        if _was_warning(job, status, machine, gap_ms):
             gaps_ms.append(gap_ms)
     # The return to a job is reported with the last of its schedules.
     return max(gaps_ms, key=lambda gap_ms: gap_ms.stop, default=None)
 
 
-def _was_warning(job: JobStatus, status: ScheduleStatus, starter: Starter, gap_ms: range) -> bool:
-    if not gap_ms or not starter.is_regular:
-        return False
-    skipped_ms = _list_skipped_ms(job, status, starter.machine, gap_ms)[:2]
+def _was_warning(job: JobStatus, status: ScheduleStatus, machine: str, gap_ms: range) -> bool:
+    skipped_ms = _list_skipped_ms(job, status, machine, gap_ms)[:2]
     if not skipped_ms:
         return False
     return find_lost_ms(status.schedule, status.calendar, skipped_ms) in gap_ms

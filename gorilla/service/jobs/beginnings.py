@@ -69,8 +69,6 @@ def _may_only_seem_missed(finding: Finding, present: JobStatus, since_ms: int) -
         return False
     missed = finding.schedule
     assert missed is not None
-    if missed.is_failing:
-        return False
     due_ms = missed.due_wall_ms
     if _may_have_dropped_pause(present.runs, due_ms, since_ms):
         return True
@@ -111,10 +109,8 @@ def _was_started_in_time(runs: RunHistory, missed: ScheduleStatus, label: str) -
 
 
 def _ends_instability(comparison: Comparison, finding: Finding) -> bool:
-    """Return whether ``finding`` is the plain failure of a schedule that was unstable."""
-    if finding.kind is not Kind.FAILED:
-        return False
-    # While a schedule is unstable, none of its failures has this topic.
+    """Return whether ``finding`` is the plain failure or miss of a formerly unstable job."""
+    # While a schedule is unstable, its failures lack this topic, like all other kinds.
     if name_broken_topic(finding.expression) not in finding.topics:
         return False
     return bool(_list_old_instabilities(comparison, finding.expression))

@@ -115,8 +115,9 @@ def find_overrun_cause(
     is_present: bool,
 ) -> Cause:
     """Return why a schedule overruns at ``at_ms``, which may be before the latest extension."""
-    if active is None or at_ms < status.overrun_wall_ms:
-        return Cause.SLOW
+    if at_ms < status.overrun_wall_ms:
+        return Cause.SLOW  # only the latest success shows the overrun
+    assert active is not None
     if extensions is not None:
         if extensions.is_overdue(at_ms):
             return Cause.SILENT_MACHINE

@@ -39,19 +39,21 @@ def _list_ended_problems(comparison: Comparison) -> tuple[Finding, ...]:
     """Return the problems that are over, the worst first; none while the very worst goes on."""
     # The problems of a schedule that has ended are reported with that end.
     ended_expressions = {schedule.expression for schedule in comparison.after.runs.ended}
+    remaining = {_classify(problem) for problem in comparison.remaining_problems}
     ended: list[Finding] = []
     for finding in comparison.old_findings:
         if not finding.is_problem or finding.expression in ended_expressions:
             continue
-        if not any(_is_same_problem(finding, new) for new in comparison.remaining_problems):
+        if _classify(finding) not in remaining:
             ended.append(finding)
         elif not ended:
             return ()
     return tuple(ended)
 
 
-def _is_same_problem(old: Finding, new: Finding) -> bool:
-    return old.kind is new.kind or (old.is_broken and new.is_broken)
+def _classify(problem: Finding) -> Kind:
+    """A failure that has turned into a miss has not ended, nor the other way round."""
+    return Kind.FAILED if problem.is_broken else problem.kind
 
 
 def _ends_with_time(problem: Finding) -> bool:

@@ -54,7 +54,7 @@ def find_relapse(
 
     """
     outcomes = list(_select_outcomes(ended, active))
-    if not outcomes:
+    if len(outcomes) <= 1:
         return None
     if not is_failing and not _is_success(outcomes[-1]):
         outcomes.pop()
@@ -73,7 +73,7 @@ def find_relapse(
 
 def _split_streaks(outcomes: Sequence[JobRun]) -> _Streaks | None:
     streaks = [list(streak) for _, streak in groupby(outcomes, _is_success)]
-    if not outcomes or not _is_success(outcomes[-1]):
+    if not _is_success(outcomes[-1]):
         streaks.append([])
     if len(streaks) < len(_Streaks._fields):
         return None
@@ -125,8 +125,7 @@ def _select_outcomes(ended: Sequence[JobRun], active: ActiveRun | None) -> Itera
             continue
         due_ms = run.due_wall_ms
         following = active if later is None else as_active_run("", later)
-        is_taken_over = following is not None and is_prompt_takeover(run, following)
-        if _is_success(run) or not is_taken_over:
+        if following is None or not is_prompt_takeover(run, following):
             yield run
 
 

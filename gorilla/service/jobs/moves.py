@@ -18,14 +18,12 @@ class LiveSchedule(NamedTuple):
     """A schedule that is not replaced.
 
     Attributes:
-        calendar_key: Equal for spellings of the same due times.
         machines: Those that have not left, been replaced or counted as removed.
         starting: The names of those that have not ceased to start the schedule.
 
     """
 
     schedule: Schedule
-    calendar_key: object
     machines: tuple[Starter, ...]
     starting: tuple[str, ...]
 
@@ -63,10 +61,9 @@ class Disagreement(NamedTuple):
 def list_disagreements(runs: RunHistory, live: Sequence[LiveSchedule]) -> Iterator[Disagreement]:
     """Yield each schedule that a crontab's machine has exchanged for another, and others start."""
     for old in live:
-        others = [other for other in live if other.calendar_key != old.calendar_key]
         if not old.starting:
             continue
-        moves = (*list_moves(old.schedule, others), *_list_forgotten_moves(runs, old, others))
+        moves = (*list_moves(old.schedule, live), *_list_forgotten_moves(runs, old, live))
         if crontab_moves := tuple(move for move in moves if move.is_crontab):
             yield Disagreement(old.schedule, old.starting, crontab_moves)
 

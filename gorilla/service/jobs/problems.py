@@ -142,7 +142,8 @@ def _is_miss_explained(job: JobStatus, missed: ScheduleStatus, at_ms: int) -> bo
     """Return whether another problem has caused a miss: a late scheduler, or a run that went on."""
     if missed.is_awaiting_late_start:
         return True
-    if job.active and any(status.overrun_wall_ms <= at_ms for status in job.schedules):
+    if any(status.overrun_wall_ms <= at_ms for status in job.schedules):
+        assert job.active is not None
         return missed.is_running or job.active.began_wall_ms < missed.missed_wall_ms
     failure, calendar = missed.failure, missed.calendar
     if failure is None or not has_overrun(calendar, failure):

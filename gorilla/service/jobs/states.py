@@ -101,7 +101,7 @@ class ScheduleStatus(_Condition, frozen=True, kw_only=True):
 
     def as_live(self) -> LiveSchedule:
         starting = tuple(starter.machine for starter in self.machines if self._is_starting(starter))
-        return LiveSchedule(self.schedule, self.calendar.key, self.machines, starting)
+        return LiveSchedule(self.schedule, self.machines, starting)
 
     def _is_starting(self, starter: Starter) -> bool:
         if any(absence.machine == starter.machine for absence in self.absences):

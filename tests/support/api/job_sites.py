@@ -4,8 +4,12 @@ import asyncio
 from datetime import datetime, timedelta
 from typing import Any
 
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
+from gorilla.service.jobs.states import JobStatus, compute_job_status
 from gorilla.wire.job_provenance import JobProvenance, encode_provenance_headers
 from tests.support.api.jobs import ChangeReader, JobApi
+from tests.support.domain.builders import raised
 from tests.support.service.node import Node
 
 MINUTELY, HOURLY, DAILY = "* * * * *", "0 * * * *", "0 3 * * *"
@@ -14,6 +18,16 @@ PAIR = "web-1 web-2"
 
 def at(hours: float = 0, minutes: float = 0) -> str:
     return str(datetime.fromisoformat("2027-03-01") + timedelta(hours=hours, minutes=minutes))
+
+
+def stamp(hours: float = 0, minutes: float = 0) -> str:
+    """Return the time of :func:`at` as a value of ``startedAt``."""
+    return at(hours, minutes).replace(" ", "T") + "Z"
+
+
+def retaining(successes: int) -> Node:
+    """Return a node that drops a job's successes early."""
+    return Node(table=LockTable(raised().freeze(), Bounds(labels_per_lock=successes)))
 
 
 class JobMachines(JobApi):
@@ -60,6 +74,24 @@ class JobMachines(JobApi):
             await asyncio.sleep(100)
             grant = await self.send("PUT", f"locks/job/{grant['token']}", {"timeout": 300})
         return grant
+
+    async def play(self, outcomes: str, minute: int = 1, **fields) -> None:
+        """Play a minute after 03:00 for each of ``s`` (success), ``F`` (failure) and ``-``."""
+        for offset, outcome in enumerate(outcomes):
+            if outcome != "-":
+                await self.cron(at(3, minute + offset), code=int(outcome == "F"), **fields)
+
+    async def block(self) -> Any:
+        """Let a person hold the job's lock."""
+        return await self.start(owner="anna")
+
+    async def pause(self, time: str, seconds: int) -> None:
+        self.set_time(time)
+        await self.send("PUT", "jobs/job/pause", {"for": seconds})
+
+    def read_status(self) -> JobStatus:
+        table = self.node.replica.table
+        return compute_job_status(table, table.results.runs.items["job"], self.node.clock.wall_ms())
 
     async def register(self, time: str, caller: str = "web-1", **fields) -> None:
         self.set_time(time)

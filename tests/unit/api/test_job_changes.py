@@ -509,6 +509,16 @@ async def test_scheduled_jobs_are_unwatched_unless_a_notifier_of_their_prefix_ha
 
 
 @on_virtual_time
+async def test_the_checkpoint_of_an_ordinary_lock_shows_no_notifier():
+    api = JobApi()
+    await api.run(at(), **HOURLY)
+    held = await api.start("import")
+    await api.send("PUT", f"locks/import/{held['token']}/checkpoint", {"checkpoint": {"row": 1}})
+
+    assert (await api.list())["counts"]["unwatched"] == 1
+
+
+@on_virtual_time
 async def test_no_job_is_unwatched_if_prometheus_alerts():
     node = Node()
     node.concerns.settings = ConcernSettings(alerts_from_prometheus=True)

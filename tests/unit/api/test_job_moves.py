@@ -11,6 +11,7 @@ from gorilla.cli.jobs.notifier.plans import Planner
 from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.cli.lock.views import format_job_counts, format_job_state
 from gorilla.domain.access import Right
+from gorilla.domain.limits import NEW_STARTERS_MAX
 from gorilla.service.access.authentication import AccessMode
 from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.jobs import JobListBody
@@ -176,6 +177,66 @@ async def test_dropping_one_of_two_schedules_is_no_move(days):
     assert await site.causes() == []
     await site.leave(at(24 * 10 + 12), "web-2", schedule=DAILY)
     assert await site.check(at(24 * 10 + 13)) == ["scheduleEnded"]
+
+
+@on_virtual_time
+async def test_a_forgotten_machine_whose_runs_show_both_schedules_has_only_dropped_one():
+    site = await watch_crontabs()
+    await site.register(at(20), "web-1", schedule=LATER)
+    await play_nights(site, range(1, 3), PAIR, "web-1")
+    await site.leave(at(64), "web-1", schedule=DAILY)
+
+    assert await play_nights(site, range(3, 12), "web-2", "web-1") == []
+
+
+@on_virtual_time
+async def test_a_machine_that_a_schedule_has_no_room_for_has_not_left_it():
+    site = await watch_crontabs("web-2")
+    pods = " ".join(f"pod-{number}" for number in range(NEW_STARTERS_MAX))
+    await site.cron(at(27), f"web-1 {pods}")
+    await site.register(at(28, 30), "web-1", schedule=LATER)
+    await site.cron(at(51), f"{pods} web-2")
+    await site.cron(at(52), "web-1", schedule=LATER)
+    await site.cron(at(75), "web-2 " + pods.replace("pod", "new") + " web-1")
+
+    assert "schedulesDiffer" not in await site.causes()
+
+
+@on_virtual_time
+async def test_a_machine_that_adds_a_schedule_and_stands_by_for_the_old_one_has_not_moved():
+    site = await watch_crontabs()
+    await site.register(at(20), "web-1", schedule=LATER)
+
+    assert await play_nights(site, range(1, 3), "web-2 web-1", "web-1") == []
+
+
+@on_virtual_time
+async def test_a_missing_machine_is_not_said_to_start_the_old_schedule():
+    site = await watch_crontabs("web-1 web-2 web-3")
+    await move(site, at(20), "web-1")
+    await play_nights(site, range(1, 2), "web-2", "web-1")
+
+    assert "But web-2 still starts it" in (await site.show())["findings"][0]["why"]
+
+
+@on_virtual_time
+async def test_a_machine_that_is_only_blocked_still_starts_the_old_schedule():
+    site = await watch_crontabs()
+    await move(site, at(20), "web-1")
+    await site.block()
+    await play_nights(site, range(1, 2), "web-2", "web-1")
+
+    assert "schedulesDiffer" in await site.causes()
+
+
+@on_virtual_time
+async def test_a_new_notifier_is_told_that_schedules_differ():
+    site = await watch_crontabs()
+    await move(site, at(20), "web-1")
+    await site.check(at(22))
+    site.reader.since_ms = None
+
+    assert await site.check(at(23)) == DIFFER
 
 
 @on_virtual_time

@@ -1,0 +1,99 @@
+"""When the report of a failure waits for a standby, and when it does not."""
+
+from tests.support.api.job_sites import HOURLY, PAIR, JobMachines, at, watch
+from tests.support.service.node import on_virtual_time
+
+MONTHLY, FAILED = "0 3 1 * *", ["exitCode"]
+
+
+async def watch_failure() -> JobMachines:
+    """Return a job with a standby, which has just failed on web-1 at 04:00."""
+    site = await watch(HOURLY, PAIR)
+    await site.cron(at(4), "web-1", code=1)
+    return site
+
+
+@on_virtual_time
+async def test_a_retry_on_the_same_machine_is_no_takeover():
+    site = await watch_failure()
+    await site.begin("", "web-1")
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_run_for_another_due_time_is_no_takeover():
+    site = await watch_failure()
+    await site.begin("", "web-2", schedule=MONTHLY)
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_retry_minutes_later_is_no_takeover():
+    site = await watch_failure()
+    await site.begin(at(4, 5), "web-2")
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_failed_takeover_is_reported_after_an_outage_of_less_than_a_minute():
+    site = await watch_failure()
+    takeover = await site.begin("", "web-2")
+    assert await site.check(at(4, 0.3)) == []
+
+    site.set_time(at(4, 0.7))  # this does not age the lease, and neither does an outage
+    await site.finish(takeover, "exitCode=1")
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_failure_after_a_stopped_attempt_waits_for_no_standby():
+    site = await watch(HOURLY, PAIR)
+    await site.finish(await site.begin(at(4), "web-2"), "")
+    await site.cron("", "web-1", code=1)
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_failure_does_not_wait_for_a_machine_that_has_left():
+    site = await watch(HOURLY, PAIR)
+    await site.leave(at(3, 30), "web-2")
+    await site.cron(at(4), "web-1", code=1)
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_failure_does_not_wait_for_a_machine_that_is_regular_only_since_that_due_time():
+    site = await watch(HOURLY)
+    for hour in (4, 5):
+        await site.cron(at(hour), PAIR)
+    failing = await site.begin(at(6), "web-1")
+    await site.begin("", "web-2")
+    await site.finish(failing, "exitCode=1")
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_failure_waits_for_no_standby_if_a_run_without_a_schedule_has_just_failed():
+    site = await watch(HOURLY, PAIR)
+    await site.run(at(3, 30), code=1, onceFor="v1")
+    await site.check()
+    await site.cron(at(4), "web-1", code=1)
+
+    assert (await site.check(), site.body["problems"]) == (FAILED, 1)
+
+
+@on_virtual_time
+async def test_a_takeover_hides_no_problem_of_another_schedule():
+    site = await watch(HOURLY, PAIR)
+    await site.cron(at(3, 5), code=1, schedule=MONTHLY)
+    await site.cron(at(4), "web-1", code=1)
+
+    assert (await site.check(), site.told["schedule"]) == (FAILED, MONTHLY)
+    assert site.told["why"].count("exit code") == 1
