@@ -88,11 +88,12 @@ def explain_change(view: JobView, findings: Sequence[Finding]) -> JobFindingBody
 
 def _has_succeeded_since(view: JobView, finding: Finding) -> bool:
     """Return whether a success has ended a change's problem; the job's view can be newer."""
-    old = finding.schedule
-    if old is None or not finding.is_broken or finding.cause is Cause.UNSTABLE:
+    if not finding.is_broken or finding.cause is Cause.UNSTABLE:
         return False
     for status in view.status.live_schedules:
         if status.schedule.expression == finding.expression:
+            old = finding.schedule
+            assert old is not None
             return status.state is JobState.OK and status.due_wall_ms >= old.due_wall_ms
     return False
 

@@ -113,3 +113,29 @@ async def test_a_run_that_has_ended_since_its_status_has_no_extensions(has_next_
         await site.begin(at(3, 2))
 
     assert read_extensions(site.node.replica.table, active, site.node.clock.wall_ms()) is None
+
+
+# Remedies
+
+
+@on_virtual_time
+async def test_the_run_of_another_schedule_is_no_reason_to_wait_with_a_repetition():
+    site = await watch(HOURLY)
+    await site.cron(at(4), code=1)
+    await site.begin(at(4, 1), schedule="0 4 1 * *")
+
+    (finding,) = (await site.show())["findings"]
+    assert finding["command"].startswith("gorilla run job --schedule")
+
+
+@on_virtual_time
+async def test_a_missing_machine_is_named_for_a_repetition_if_no_other_has_a_crontab_line():
+    site = await watch(DAILY, "web-1 web-2")
+    site.is_crontab = True
+    await site.cron(at(27), "web-2")
+    site.is_crontab = False
+    await site.cron(at(27), "web-1")
+    await site.cron(at(51), "web-1", code=1)
+
+    failure, _ = (await site.show(at(53)))["findings"]
+    assert "job run command below on web-2" in failure["remedy"]
