@@ -187,6 +187,7 @@ async def test_a_forgotten_machine_whose_runs_show_both_schedules_has_only_dropp
     await site.leave(at(64), "web-1", schedule=DAILY)
 
     assert await play_nights(site, range(3, 12), "web-2", "web-1") == []
+    assert await site.causes() == []
 
 
 @on_virtual_time
@@ -208,6 +209,7 @@ async def test_a_machine_that_adds_a_schedule_and_stands_by_for_the_old_one_has_
     await site.register(at(20), "web-1", schedule=LATER)
 
     assert await play_nights(site, range(1, 3), "web-2 web-1", "web-1") == []
+    assert await site.causes() == []
 
 
 @on_virtual_time
@@ -237,6 +239,28 @@ async def test_a_new_notifier_is_told_that_schedules_differ():
     site.reader.since_ms = None
 
     assert await site.check(at(23)) == DIFFER
+
+
+@on_virtual_time
+async def test_schedules_do_not_differ_while_no_machine_starts_the_old_one():
+    site = await watch_crontabs()
+    await move(site, at(20), "web-1")
+    await play_nights(site, range(1, 2), "web-2", "web-1")
+    await play_nights(site, range(2, 3), "", "web-1")
+
+    assert await site.causes() == ["scheduleChanged"]
+
+
+@on_virtual_time
+async def test_a_forgotten_machine_has_not_moved_if_the_others_have_the_new_schedule_too():
+    site = await watch_crontabs()
+    for machine in PAIR.split():
+        await site.register(at(20), machine, schedule=LATER)
+    await play_nights(site, range(1, 3), "web-2 web-1", PAIR)
+    await site.leave(at(64), "web-1", schedule=DAILY)
+    await play_nights(site, range(3, 12), "web-2", PAIR)
+
+    assert await site.causes() == []
 
 
 @on_virtual_time

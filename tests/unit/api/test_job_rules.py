@@ -97,6 +97,14 @@ async def test_a_holder_that_only_saves_a_checkpoint_is_no_run():
 
 
 @on_virtual_time
+async def test_a_schedule_is_running_during_its_run():
+    site = await watch(HOURLY)
+    await site.begin(at(4))
+
+    assert [schedule["state"] for schedule in (await site.show())["schedules"]] == ["running"]
+
+
+@on_virtual_time
 async def test_each_schedule_of_a_paused_job_is_pending():
     site = await watch(HOURLY)
     await site.pause(at(3, 5), 600)
@@ -255,7 +263,36 @@ async def test_a_pause_after_the_first_skipped_due_time_does_not_shorten_an_abse
     assert "for 1h 01m" in site.told["why"]
 
 
+@on_virtual_time
+async def test_the_warning_counts_the_present_and_the_missing_machines():
+    site = await watch(DAILY, "web-1 web-2 web-3 web-4")
+    await site.cron(at(27), PAIR)
+
+    warning = (await site.show(at(29)))["lostStandby"]
+    assert warning == "started by 2 machines; usually 4 (web-3, web-4 are missing)"
+
+
+@on_virtual_time
+async def test_a_machine_that_has_only_registered_takes_the_place_of_none():
+    site = await watch(DAILY, PAIR)
+    await site.register(at(20), "web-3")
+    await site.cron(at(27), "web-1")
+
+    assert await site.causes(at(29)) == ["lostStandby"]
+
+
 # The past
+
+
+@on_virtual_time
+async def test_a_past_status_has_the_first_start_of_a_registered_job():
+    site = JobMachines(HOURLY)
+    await site.register(at(3, 30))
+    await site.cron(at(4))
+
+    past = compute_past_status(site.read_status(), wall_ms(at(4, 10)), wall_ms(at(4, 20)))
+
+    assert past.schedules[0].schedule.has_started
 
 
 @on_virtual_time

@@ -1,5 +1,7 @@
 """Which starts far from their due times are the pattern of a scheduler."""
 
+import pytest
+
 from gorilla.service.jobs.calendar import get_calendar
 from gorilla.service.jobs.off_schedule import OffSchedule, find_off_schedule_pattern
 from tests.support.api.jobs import wall_ms
@@ -32,3 +34,15 @@ def test_a_stray_start_does_not_revive_a_pattern_that_has_ended():
 
 def test_starts_that_a_wrong_clock_has_dated_in_the_future_are_no_pattern():
     assert not find([12, 36, 60], 40)
+
+
+def test_the_pattern_of_a_daily_job_outlasts_the_hours_without_a_start():
+    assert find([6, 9, 12, 15], 36)
+
+
+@pytest.mark.parametrize("late_h", [0.25, 2.1], ids=["too little", "no multiple of 15 minutes"])
+def test_a_delay_that_no_time_zone_explains_is_not_blamed_on_the_zone(late_h):
+    found = find([24 * day + 3 + late_h for day in range(3)], 54)
+
+    assert found
+    assert found.cause.endswith("or is a clock wrong?")
