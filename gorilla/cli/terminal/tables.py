@@ -22,11 +22,13 @@ STYLES: Final = {
 _OUTER_SPACES_PATTERN: Final = r"\A +| +\Z"
 _BREAK_AFTER_CHARS: Final = "/-_.:,;@+"
 _COMMAND_START_PATTERN: Final = (
-    r"(?<![^\s(`])(?:(?:gorillad?|chmod|chown|curl|export|kill|pip|uv|--[a-z-]+) \S|GRANT |CREATE )"
+    r"(?<![^\s(`])(?:(?:gorillad?|chmod|chown|curl|export|kill|pip|uv) \S|GRANT |CREATE )"
+    r"""|(?<![^\s(`])--[a-z-]+ (?:\$?['"]|\S*[^\s.]$)"""
     r"|(?<=Write: )\S|crontab - <"
 )
-"""Matches the start of a shell command, of a crontab line, or of an option with its value, in a
-message from this program or from a node."""
+"""Matches the start of a shell command, of a crontab line, or of an option to paste, in a message
+from this program or from a node. An option is prose, unless its value is quoted, or ends the
+message without a full stop."""
 
 
 class StyledText(NamedTuple):

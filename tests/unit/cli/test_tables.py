@@ -166,3 +166,16 @@ def test_the_command_of_a_remedy_stays_in_one_line(width):
 
     assert lines[-1].strip() == command
     assert all(wcswidth(line) <= width for line in lines[:-1])
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["Use another --prefix for these", "lines, and other names."],
+        ["Start it with --attempts 2.", "gorilla job run cron/shop/backup-afba5a"],
+        ["To keep the line, add", "--accept 'vacuum the whole database'"],
+        ["To keep the line, add", "--accept /usr/local/bin/vacuum-database"],
+    ],
+)
+def test_an_option_begins_a_line_only_if_it_is_to_be_pasted(lines):
+    assert render_view(" ".join(lines), 30) == lines
