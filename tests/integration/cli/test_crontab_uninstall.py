@@ -104,7 +104,7 @@ def test_nothing_is_changed_without_a_terminal_or_after_an_edit_during_the_quest
     environment = machine.environment | {"XDG_CONFIG_HOME": str(machine.home / ".config")}
     terminal = Terminal("crontab", "uninstall", **environment)
 
-    terminal.wait_for("Install this crontab")
+    terminal.wait_for("Take Gorilla out of your crontab")
     machine.write(machine.lines + "# edit\n")
     terminal.type("y\n")
 

@@ -75,7 +75,7 @@ def uninstall(cli: CliState, /, *, yes: bool) -> None:
         survey.examine(files.read_backups())
         _show_plan(draft, survey, cli.out)
         if draft.is_changed:
-            cli.confirm("Install this crontab?", yes=yes)
+            cli.confirm("Take Gorilla out of your crontab?", yes=yes)
         elif survey.departures:
             cli.confirm("Go on?", yes=yes)
         cli.out.show(_Uninstallation(draft, survey, installed, files, cli.out).run())
