@@ -227,6 +227,22 @@ def test_accepting_a_doubt_keeps_the_certain_better_line(machine):
     assert re.search("# gorilla: accept\n0 4 .* -o pipefail ", machine.lines)
 
 
+@pytest.mark.parametrize("command", ["logrotate all", "gorilla cron cron/a -c 'logrotate all'"])
+def test_a_better_line_that_is_only_local_is_not_a_second_answer(machine, command):
+    machine.write(f"0 5 * * * {command}\n")
+    environment = machine.environment | {"XDG_CONFIG_HOME": str(machine.home / ".config")}
+    terminal = Terminal("crontab", "install", "--no-wait", **environment)
+
+    terminal.wait_for("Your choice")
+    terminal.type("l\n")
+    terminal.wait_for("Install this crontab")
+    terminal.type("y\n")
+
+    assert terminal.end() == ExitCode.OK, terminal.text
+    assert "Your choice (a, l, s)" in terminal.text
+    assert machine.lines == "# gorilla: local\n0 5 * * * logrotate all\n"
+
+
 def test_each_doubtful_line_gets_a_question_at_a_terminal(machine):
     machine.write("".join(f"0 3 * * * job {name} || true\n" for name in ("a", "b", "c")))
     environment = machine.environment | {"XDG_CONFIG_HOME": str(machine.home / ".config")}
@@ -441,8 +457,54 @@ def test_a_moved_job_is_left_by_each_machine_until_its_old_schedule_ends(machine
         ("cron/job", "0 4 * * *"): ["web-1"],
     }
     assert machine.run("--no-wait").code == ExitCode.OK
-    assert "which has ended" in second.install().err
+    last = second.install()
+    assert "which has ended" in last.err
+    assert not re.search("can run twice|repeats today's run", last.err)
     assert starters() == {("cron/job", "0 4 * * *"): ["web-1", "web-2"]}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "can_run_twice"),
+    [
+        pytest.param("^0 3.*\n", "", False, id="deleted"),
+        pytest.param(r"^(0 3.*?cron/)\S+", r"\1renamed", True, id="renamed"),
+        pytest.param("^0 3.*", "0 3 * * * uname # gorilla: local", True, id="local"),
+        pytest.param("^0 3.*", "0 6 * * * job backup # gorilla: local", True, id="local, moved"),
+    ],
+)
+def test_double_runs_are_warned_of_only_if_a_line_may_replace_the_old_one(
+    machine, second, old, new, can_run_twice
+):
+    for host in (machine, second):
+        host.write(f"{NIGHTLY}0 4 * * * job report\n0 5 * * * logrotate all\n")
+        host.install("--local", "logrotate")
+    machine.edit(old, new)
+
+    ran = machine.install()
+
+    assert "It remains on web-2" in ran.err
+    assert ("can run twice" in ran.err) == can_run_twice
+
+
+def test_a_move_on_the_only_machine_can_repeat_only_todays_run(machine):
+    machine.write(NIGHTLY)
+    machine.install()
+    machine.edit("^0 3", "0 4")
+
+    ran = machine.install()
+
+    assert "repeats today's run" in ran.err
+    assert "Change all machines" not in ran.err
+
+
+def test_double_runs_are_warned_of_if_the_cluster_knows_no_machines(machine, monkeypatch):
+    monkeypatch.setattr("gorilla.cli.crontab.installing.starters.PROVENANCE_CLUSTER_VERSION", 999)
+    machine.write(NIGHTLY)
+    machine.install()
+    assert "can run twice" not in machine.install().err
+    machine.edit("^0 3", "0 4")
+
+    assert "can run twice" in machine.install().err
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ class DepartureSearch:
         # Lines with different settings may reach the same cluster, which is told only once.
         departures: dict[tuple[str, ...], Departure] = {}
         for starter, job, schedule in self._list_unstarted_schedules(starters):
-            if not self._is_departure(starter, job, schedule):
+            if not starter.can_leave or not self._is_departure(starter, job, schedule):
                 continue
             other_machines = starter.list_other_machines(schedule)
             departure = Departure(starter, job.resource, schedule.schedule, other_machines)
@@ -69,6 +69,8 @@ class DepartureSearch:
         leave_commands: set[str] = set()
         foreign_jobs: dict[str, JobBody] = {}
         for starter, job, schedule in self._list_unstarted_schedules(starters):
+            if not starter.can_leave:
+                continue
             if schedule.replaced_by or self._is_departure(starter, job, schedule):
                 continue
             if starter.is_listed_in(schedule):
@@ -77,12 +79,19 @@ class DepartureSearch:
                 foreign_jobs[job.resource] = job
         return [*_describe_leave_commands(leave_commands), *_describe_foreign_jobs(foreign_jobs)]
 
+    def has_unknown_machines(self, starters: Sequence[Starter]) -> bool:
+        """Return whether the cluster can't say who starts a schedule that the crontab lacks."""
+        for starter, job, schedule in self._list_unstarted_schedules(starters):
+            if schedule.replaced_by or not self._scope.covers(job.resource):
+                continue
+            if not starter.can_leave or not schedule.machines:
+                return True
+        return False
+
     def _list_unstarted_schedules(
         self, starters: Sequence[Starter]
     ) -> Iterator[tuple[Starter, JobBody, ScheduleBody]]:
         for starter in starters:
-            if not starter.can_leave:
-                continue
             for job in starter.known_jobs:
                 for schedule in job.schedules:
                     if not self._started.may_include(job.resource, schedule.schedule):

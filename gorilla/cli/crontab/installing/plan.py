@@ -32,6 +32,7 @@ class Plan(NamedTuple):
     Attributes:
         before: The installed crontab, without a proof's line.
         kept_schedules: What to say about the schedules that the draft lacks, and that stay.
+        has_unknown_machines: Whether the cluster can't say who starts such a schedule.
         prefix: The beginning of each new job's name.
         lost_lines: The installed jobs and variables that the draft lacks.
         new_url_path: The file that gets a new URL, if any.
@@ -44,6 +45,7 @@ class Plan(NamedTuple):
     starters: Sequence[Starter]
     departures: Sequence[Departure]
     kept_schedules: Sequence[str]
+    has_unknown_machines: bool
     prefix: str
     lost_lines: Sequence[str]
     new_url_path: Path | None
@@ -89,6 +91,7 @@ class Planner:
             starters=starters,
             departures=search.find_departures(starters),
             kept_schedules=search.describe_kept_schedules(starters),
+            has_unknown_machines=search.has_unknown_machines(starters),
             prefix=prefix,
             lost_lines=lost_lines,
             new_url_path=url_file.path if url_file.is_changed_for(draft.crontab) else None,

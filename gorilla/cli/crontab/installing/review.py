@@ -13,7 +13,7 @@ from gorilla.cli.crontab.installing.draft import Draft, Drafter
 from gorilla.cli.crontab.installing.obstacles import Obstacles, find_obstacles
 from gorilla.cli.crontab.reading.invocations import may_use_gorilla
 from gorilla.cli.crontab.reading.lines import Crontab
-from gorilla.cli.crontab.reading.marks import ACCEPT_MARK, LOCAL_MARK
+from gorilla.cli.crontab.reading.marks import ACCEPT_MARK, LOCAL_MARK, is_marked_local
 from gorilla.cli.crontab.reading.selection import find_selector, select_lines
 from gorilla.cli.failures import CommandError, ExitCode
 from gorilla.cli.terminal.output import Output
@@ -89,7 +89,7 @@ class Review:
         self._show_doubts(number, doubts)
         advised = doubts[0]  # only the first has a remedy
         answers = dict(_ANSWERS)
-        if not advised.better:
+        if not advised.better or self._makes_line_local(advised):
             del answers["w"]
         menu = "".join(f"  {key}: {meaning}\n" for key, meaning in answers.items())
         answer = click.prompt(f"{menu}Your choice", type=click.Choice(list(answers)), err=True)
@@ -101,6 +101,12 @@ class Review:
             self._drafter.local.add(number)
         else:
             raise CommandError("Nothing was changed.", ExitCode.CONFLICT)
+
+    def _makes_line_local(self, doubt: Finding) -> bool:
+        """Return whether the better line has the same effect as the answer ``l``."""
+        source = self._drafter.source
+        line = next(line for line in source.jobs if line.number == doubt.line)
+        return is_marked_local(source, line._replace(command=doubt.better))
 
     def _confirm_descriptions(self, proposals: dict[int, str]) -> bool:
         out = self._out

@@ -2,17 +2,22 @@
 
 from collections.abc import Iterator
 
+from gorilla.cli.crontab.checking.jobs import CheckedJob
 from gorilla.cli.crontab.checking.notifiers import Notifier, check_notifier_output
 from gorilla.cli.crontab.checking.report import CheckReport
 from gorilla.cli.crontab.findings import FindingKind
+from gorilla.cli.crontab.installing.departures import Departure
 from gorilla.cli.crontab.installing.notifier import NotifierOptions
 from gorilla.cli.crontab.installing.plan import Plan
 from gorilla.cli.crontab.installing.request import InstallRequest
 from gorilla.cli.crontab.reading.invocations import is_notifier
+from gorilla.cli.crontab.reading.job_names import split_digest
 from gorilla.cli.crontab.reading.lines import Cron, CronLine
+from gorilla.cli.crontab.reading.time_fields import identify_schedule
 from gorilla.cli.invocation import CliState
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_join
+from gorilla.wire.jobs import ScheduleBody
 
 
 def list_warnings(cli: CliState, plan: Plan, request: InstallRequest, cron: Cron) -> list[str]:
@@ -49,16 +54,54 @@ def _warn_of_unchecked_jobs(report: CheckReport) -> Iterator[str]:
 
 
 def _warn_of_double_runs(plan: Plan) -> Iterator[str]:
-    if not plan.departures:
-        return
-    old_lines_remain = any(departure.other_machines for departure in plan.departures)
-    may_have_new_lines = bool(plan.report.jobs)
-    if old_lines_remain or may_have_new_lines:
+    remaining = [departure for departure in plan.departures if not departure.ends_schedule]
+    if plan.has_unknown_machines or any(_may_be_replaced(plan, old) for old in remaining):
         yield (
             "a job that is moved, renamed or no longer converted can run twice: once by its old "
             "line, here or on a machine without this edit, and once by its new line. Change all "
             "machines between the same two runs."
         )
+    elif plan.departures and _has_new_schedule(plan.report):
+        # No other machine has either line, but the old one may have run here today.
+        yield "a job that is moved or renamed repeats today's run if its new time is still to come."
+
+
+def _may_be_replaced(plan: Plan, departure: Departure) -> bool:
+    """Return whether a line may do the work that other machines still start by the old schedule."""
+    if _list_unchecked_job_lines(plan.report):
+        return True
+    scheduled_lines = set()
+    for job, known in _list_scheduled_jobs(plan.report):
+        scheduled_lines.add(job.line.number)
+        machines = {machine.name for machine in known.machines or ()} if known else set()
+        if not machines.issuperset(departure.other_machines):
+            return True
+    for line in plan.draft.crontab.jobs:
+        if line.number in scheduled_lines or is_notifier(line):
+            continue
+        if _resembles_old_line(line, departure):
+            return True
+    return False
+
+
+def _resembles_old_line(line: CronLine, departure: Departure) -> bool:
+    """A plain line has no name, so only its time or its program shows which job it was."""
+    name = split_digest(departure.name)[0] or departure.name
+    if name.rpartition("/")[2] in line.command:
+        return True
+    return identify_schedule(line.schedule) == identify_schedule(departure.schedule)
+
+
+def _has_new_schedule(report: CheckReport) -> bool:
+    return any(known is None for _, known in _list_scheduled_jobs(report))
+
+
+def _list_scheduled_jobs(report: CheckReport) -> Iterator[tuple[CheckedJob, ScheduleBody | None]]:
+    """Yield each scheduled job, and its schedule if the cluster knows that."""
+    for connection in report.connections:
+        for job in connection.jobs:
+            if job.schedule:
+                yield job, connection.find_known_schedule(job)
 
 
 def _warn_of_old_cluster(plan: Plan) -> Iterator[str]:
