@@ -47,8 +47,8 @@ _NAMES_BY_MODULE = {
     "text.extras": "install_command",
     "wire.access": "CallerBody ConfiguredRuleBody GrantBody TokenBody TokenListBody",
     "wire.bodies": (
-        "CheckpointBody ConcernBody HeldLockBody HolderBody LockBody LockStateBody QueueBody "
-        "ReleaseRequestBody RunBody WaiterBody"
+        "CheckpointBody ConcernBody HeldLockBody HolderBody LimitInForceBody LockBody "
+        "LockStateBody QueueBody ReleaseRequestBody RunBody WaiterBody"
     ),
     "wire.cluster": (
         "AccessHealthBody CertificateHealthBody CheckBody ClusterBody HandoverBody HealthBody "

@@ -7,6 +7,7 @@ import pytest
 from gorilla.domain.commands import Policy, SetPolicy
 from gorilla.domain.events import WaitLink
 from gorilla.domain.outcomes import Deadlock, Done, Queued
+from gorilla.domain.versions import POLICY_LIMITS_LEVEL
 from tests.support.sim.checkers.queues import deadlocks
 from tests.support.sim.record.examples import objections
 from tests.support.sim.record.lock_log import SHARED
@@ -92,8 +93,17 @@ def test_a_deadlock_caused_only_by_a_policys_holder_limit_is_detected():
     assert objections(deadlocks.check, log.history)
 
 
+def test_a_policy_change_that_leaves_a_deadlock_is_detected():
+    log = crossed(slots=COUNTED)
+    log.queue(acquire("bob", "r", secret="s-later", slots=COUNTED), 4)
+    log.do(SetPolicy(Policy("", holders_max=1)), Done())
+
+    assert objections(deadlocks.check, log.history)
+
+
 def test_a_new_wait_is_accepted_when_a_policy_already_caused_the_deadlock():
     log = crossed(slots=COUNTED)
+    log.cluster_version = POLICY_LIMITS_LEVEL - 1
     log.queue(acquire("bob", "r", secret="s-later", slots=COUNTED), 4)
     log.do(SetPolicy(Policy("", holders_max=1)), Done())
     log.queue(acquire("cay", "r", slots=COUNTED), 5, position=2)
@@ -103,6 +113,7 @@ def test_a_new_wait_is_accepted_when_a_policy_already_caused_the_deadlock():
 
 def test_a_repeated_wait_is_accepted_when_a_policy_caused_the_deadlock():
     log, later = crossed(slots=COUNTED), acquire("bob", "r", secret="s-later", slots=COUNTED)
+    log.cluster_version = POLICY_LIMITS_LEVEL - 1
     log.queue(later, 4)
     log.do(SetPolicy(Policy("", holders_max=1)), Done())
     log.do(later, Queued(4, 1))

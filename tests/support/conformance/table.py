@@ -138,6 +138,7 @@ POLICIES: dict[str, dict[str, Any]] = {
     "owners": {"owners": ["worker", "rival*"]},
     "reuse": {"reuse": False},
     "lockDelay": {"lockDelay": 1},
+    "limit": {"limit": 2},
 }
 
 FAULTS = (

@@ -97,7 +97,8 @@ def test_outcomes_with_incremental_expiry_match_those_with_immediate_expiry():
 
 
 @pytest.mark.usefixtures("many_simultaneous_deadlines")
-def test_replicas_agree_while_multi_lock_waits_are_dequeued_over_several_entries():
+def test_replicas_agree_while_multi_lock_waits_are_dequeued_over_several_entries(monkeypatch):
+    monkeypatch.setattr(Draw, "acquire", Draw.acquire_all)  # so that most waits are for groups
     left_over = 0
     for seed in range(RUNS):
         bounds = replace(BOUNDS, locks=30, waiters=30, waiters_per_lock=9, entry_leaves=4)
@@ -113,7 +114,7 @@ def test_replicas_agree_while_multi_lock_waits_are_dequeued_over_several_entries
                 if has_overdue_items(table):
                     pulse(table, table.now_ms)
             assert not has_overdue_items(table), seed
-    assert left_over
+    assert left_over >= RUNS // 2
 
 
 def test_waiters_of_dead_nodes_are_removed_over_several_entries():

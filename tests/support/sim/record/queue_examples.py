@@ -35,6 +35,7 @@ from gorilla.domain.outcomes import (
     SessionEnded,
     WaiterNotification,
 )
+from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.sim.record.history import (
     Effects,
     History,
@@ -75,6 +76,7 @@ class Log:
     """Builds a log entry by entry, by default one millisecond apart."""
 
     def __init__(self) -> None:
+        self.cluster_version = FEATURE_LEVEL
         self.history = History()
         self.asked: dict[int, AnyAcquire] = {}
         self.number = 0
@@ -84,7 +86,8 @@ class Log:
         now_ms = after_ms + (effects[-1].now_ms if effects else 0)
         told = tuple(WaiterNotification("n0/1", ticket, f"s-{ticket}", None) for ticket in turns)
         heard = ("n0/1",) if steps and steps[0].command is not None else ()
-        effects.append(Effects(now_ms / 1_000, len(effects) + 1, now_ms, heard, steps, told))
+        fields = (now_ms / 1_000, len(effects) + 1, now_ms, heard, steps, told)
+        effects.append(Effects(*fields, cluster_version=self.cluster_version))
 
     def do(self, command: UnkeyedCommand, outcome: Outcome, *events: Event, **more: Any) -> None:
         key = more.pop("key", "")

@@ -204,7 +204,7 @@ def test_previous_secret_can_be_read_from_a_file_and_requires_a_current_secret(t
 
 def test_openssl_commands_in_the_manual_produce_a_usable_certificate(tmp_path):
     page = (ROOT / "docs" / "operations" / "tls.md").read_text()
-    commands = re.search(r"```sh\n(openssl req -x509 -newkey .*?)```", page, re.DOTALL)
+    commands = re.search(r"```sh\n([^\n]*openssl req -x509 -newkey .*?)```", page, re.DOTALL)
 
     subprocess.run(["sh", "-ec", commands[1]], cwd=tmp_path, check=True, capture_output=True)
 
