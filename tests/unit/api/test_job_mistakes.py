@@ -190,6 +190,8 @@ async def test_a_standby_that_gives_the_wrong_zone_is_named_as_the_cause():
         ("0 0 * * 1", [24 * day for day in range(4)], "starts every day, but is due every week"),
         ("0 5 * * *", [0, 24, 48], "always starts 5h 00m early: is the time zone wrong?"),
         ("0 5 * * *", [10.5, 34.5, 58.5], "always starts 5h 30m late: is the time zone wrong?"),
+        ("0 0 * * 1", [24, 24 * 8, 24 * 15], "always starts 1d 00h late: is the day wrong?"),
+        ("0 0 * * 1,4", [24 * day for day in range(5)], "starts at times that are not due"),
         ("3 5 * * *", [5, 29, 53], "always starts 2m 59s early: does the scheduler have another"),
         ("0 0 * * *", [5, 28.999, 77], "starts at times that are not due, like Thursday 05:00"),
         (

@@ -11,7 +11,7 @@ from gorilla.cli.jobs.notifier.plans import Planner
 from gorilla.cli.jobs.notifier.scope import Scope
 from gorilla.cli.lock.views import format_job_counts, format_job_state
 from gorilla.domain.access import Right
-from gorilla.domain.limits import NEW_STARTERS_MAX
+from gorilla.domain.limits import NEW_STARTERS_MAX, REGULAR_STARTERS_MAX
 from gorilla.service.access.authentication import AccessMode
 from gorilla.wire.job_changes import JobChangesBody
 from gorilla.wire.jobs import JobListBody
@@ -201,6 +201,29 @@ async def test_a_machine_that_a_schedule_has_no_room_for_has_not_left_it():
     await site.cron(at(75), "web-2 " + pods.replace("pod", "new") + " web-1")
 
     assert "schedulesDiffer" not in await site.causes()
+
+
+@on_virtual_time
+async def test_a_machine_that_other_regular_machines_have_displaced_has_not_left():
+    site = await watch_crontabs("web-1")
+    others = [f"db-{number}" for number in range(REGULAR_STARTERS_MAX)]
+    for day in range(1, 7):
+        joined = others[:NEW_STARTERS_MAX] if day <= 3 else others
+        await site.cron(at(24 * day + 3), " ".join(["web-1", *joined]))
+    await site.cron(at(24 * 6 + 4), "web-1", schedule=LATER)
+    await site.cron(at(24 * 7 + 3), " ".join(others))
+
+    assert await site.causes() == []
+
+
+@on_virtual_time
+async def test_a_machine_that_kept_the_old_schedule_beside_a_registered_one_has_not_moved():
+    site = await watch_crontabs()
+    await site.register(at(20), "web-1", schedule=EVENING)
+    await site.cron(at(27), PAIR)
+    await site.leave(at(28), "web-1", schedule=DAILY)
+
+    assert await site.causes(at(30)) == []
 
 
 @on_virtual_time

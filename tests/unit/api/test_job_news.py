@@ -286,6 +286,40 @@ async def test_an_earlier_success_does_not_repair_a_failure_that_awaits_its_take
 
 
 @on_virtual_time
+async def test_a_late_schedulers_failure_is_no_news_after_the_miss_of_that_due_time():
+    site = JobMachines(DAILY)
+    for day in range(3):
+        await site.cron(at(24 * day + 6))
+    assert await site.check(at(24 * 3 + 11)) == MISSED
+
+    await site.cron(at(24 * 3 + 12), code=1)
+
+    assert await site.check() == []
+
+
+@on_virtual_time
+async def test_a_lost_lease_without_an_overrun_is_no_news_for_a_failing_job():
+    site = await watch(HOURLY)
+    await site.cron(at(4), code=1)
+    assert await site.check(at(4, 1)) == FAILED
+
+    await site.begin(at(5))
+    await asyncio.sleep(400)
+
+    assert (await site.check(), await site.causes()) == ([], ["leaseExpired"])
+
+
+@on_virtual_time
+async def test_the_end_of_the_only_schedule_is_reported_long_after_its_last_run():
+    site = await watch(DAILY)
+    assert await site.check(at(10)) == []
+
+    await site.leave(at(11), "web-1")
+
+    assert await site.check(at(12)) == ["scheduleEnded"]
+
+
+@on_virtual_time
 async def test_a_skipped_due_time_is_reported_once():
     site = await watch(MINUTELY)
     await site.play("-s")

@@ -2,7 +2,10 @@
 
 import asyncio
 
+from msgspec.structs import replace
+
 from gorilla.service.jobs.past import compute_past_status, is_older_than_retained
+from gorilla.service.jobs.states import JobState, compute_status_of_runs
 from tests.support.api.job_sites import (
     DAILY,
     HOURLY,
@@ -209,6 +212,66 @@ async def test_a_late_scheduler_does_not_explain_a_run_that_begins_later_still()
     assert await site.causes() == [*MISSED, "offSchedule"]
 
 
+@on_virtual_time
+async def test_a_run_within_its_grace_does_not_put_off_the_miss_of_a_job_that_is_off_schedule():
+    site = JobMachines(DAILY)
+    for day in range(3):
+        await site.cron(at(24 * day + 12), grace=600)
+    await site.cron(at(24 * 3 + 3, 5), grace=600)
+
+    assert await site.causes(at(24 * 4 + 3, 11)) == [*MISSED, "offSchedule"]
+
+
+@on_virtual_time
+async def test_a_long_run_that_has_failed_is_not_also_too_slow():
+    site = await watch(MINUTELY)
+    failing = await site.begin(at(3, 1))
+    await asyncio.sleep(70)
+    await site.finish(failing, "exitCode=1")
+
+    assert await site.causes() == FAILED
+
+
+@on_virtual_time
+async def test_a_node_that_lacks_the_time_zone_still_shows_a_failure():
+    site = await watch(HOURLY)
+    await site.cron(at(4), code=1)
+    runs = site.read_status().runs
+    runs = runs.with_schedule(replace(runs.schedules[0], zone="Mars/Olympus"))
+
+    assert compute_status_of_runs(runs, None, wall_ms(at(4, 1))).state is JobState.FAILED
+
+
+@on_virtual_time
+async def test_an_edit_replaces_a_schedule_that_is_stored_in_two_spellings():
+    site = await watch(DAILY)
+    await site.cron(at(4), schedule="0 4 * * *")
+    await site.cron(at(28), schedule="0 4 * * *")
+    runs = site.read_status().runs
+    former = replace(runs.schedules[0], expression="0 3 * * 0-6")
+    runs = replace(runs, schedules=(former, *runs.schedules))
+
+    assert compute_status_of_runs(runs, None, wall_ms(at(30))).state is JobState.OK
+
+
+@on_virtual_time
+async def test_the_status_of_a_missed_job_can_be_cached():
+    site = await watch(HOURLY)
+    assert await site.causes(at(5)) == MISSED
+
+    assert site.read_status().is_valid_at(wall_ms(at(6)))
+
+
+@on_virtual_time
+async def test_a_job_without_a_schedule_is_paused_again_when_the_clock_is_set_back():
+    site = JobMachines(HOURLY)
+    await site.run(at(3), onceFor="v1")
+    await site.pause(at(4), 3600)
+    assert await site.state(at(6)) == "unscheduled"
+
+    assert await site.state(at(4, 30)) == "pending"
+
+
 # Machines
 
 
@@ -281,6 +344,17 @@ async def test_a_machine_that_has_only_registered_takes_the_place_of_none():
     assert await site.causes(at(29)) == ["lostStandby"]
 
 
+@on_virtual_time
+async def test_the_warning_about_a_missing_machine_expires_between_two_runs():
+    site = JobMachines(MONTHLY)
+    for month in (3, 4, 5):
+        await site.cron(f"2027-0{month}-01 03:00", PAIR)
+    await site.cron("2027-06-01 03:00", "web-1")
+    assert await site.causes("2027-06-03 03:00") == ["lostStandby"]
+
+    assert await site.causes("2027-06-09 03:00") == []
+
+
 # The past
 
 
@@ -336,3 +410,40 @@ async def test_an_old_monthly_success_does_not_show_that_the_hourly_ones_are_ret
         await site.cron(at(hour))
 
     assert is_older_than_retained(site.read_status().runs, wall_ms(at(4, 30)), successes_max=4)
+
+
+@on_virtual_time
+async def test_a_miss_is_reported_although_a_wrong_clock_has_dated_the_first_start():
+    site = JobMachines(HOURLY)
+    await site.cron(at(24 * 365))
+
+    assert await site.check(at(3, 30)) == MISSED
+
+
+@on_virtual_time
+async def test_a_schedule_whose_starts_were_blocked_does_not_seem_to_have_been_replaced():
+    site = await watch(DAILY)
+    await site.cron(at(3, 5), schedule=MONTHLY)
+    blocker = await site.block()
+    await site.begin(at(27))
+    assert await site.check(at(30)) == ["blocked"]
+
+    await site.finish(blocker)
+    await site.cron(at(51))
+
+    assert await site.check() == ["recovered"]
+
+
+@on_virtual_time
+async def test_a_blocked_job_that_is_off_schedule_is_reported_once_beside_a_newer_schedule():
+    site = JobMachines(DAILY)
+    for day in range(3):
+        await site.cron(at(24 * day + 12))
+    await site.cron(at(24 * 2 + 13), schedule=MONTHLY)
+    await site.block()
+    await site.begin(at(24 * 3 + 3))
+    assert await site.check(at(24 * 3 + 20)) == ["blocked"]
+
+    await site.begin(at(24 * 4 + 3))
+
+    assert await site.check() == []

@@ -1,6 +1,8 @@
 """When the report of a failure waits for a standby, and when it does not."""
 
-from tests.support.api.job_sites import HOURLY, PAIR, JobMachines, at, watch
+import asyncio
+
+from tests.support.api.job_sites import HOURLY, MINUTELY, PAIR, JobMachines, at, stamp, watch
 from tests.support.service.node import on_virtual_time
 
 MONTHLY, FAILED = "0 3 1 * *", ["exitCode"]
@@ -97,3 +99,56 @@ async def test_a_takeover_hides_no_problem_of_another_schedule():
 
     assert (await site.check(), site.told["schedule"]) == (FAILED, MONTHLY)
     assert site.told["why"].count("exit code") == 1
+
+
+@on_virtual_time
+async def test_a_takeover_hides_no_overrun_of_another_schedule():
+    site = await watch(HOURLY, PAIR)
+    slow = await site.begin(at(3, 58), schedule="58,59 3 * * *")
+    await asyncio.sleep(90)
+    await site.finish(slow)
+    await site.cron(at(4), "web-1", code=1)
+
+    assert await site.check() == ["slow"]
+
+
+@on_virtual_time
+async def test_a_stopped_last_attempt_waits_for_no_standby():
+    site = await watch(HOURLY, PAIR)
+    await site.finish(await site.begin(at(4), attempts=1), "")
+
+    assert await site.check() == ["stopped"]
+
+
+@on_virtual_time
+async def test_a_failure_waits_for_its_standby_although_another_schedule_failed_at_that_due_time():
+    site, daily = await watch(HOURLY, PAIR), "0 4 * * *"
+    await site.cron(at(4), code=1, schedule=daily)
+    assert await site.check(at(4, 0.5)) == FAILED
+    failing = await site.begin(at(4, 1))
+    await site.begin("", "web-2", schedule=daily)
+    await site.finish(failing, "exitCode=1")
+
+    assert await site.check() == []
+
+
+@on_virtual_time
+async def test_the_takeover_of_a_catch_up_hides_no_failure_of_a_later_due_time():
+    site = await watch_failure()
+    await site.cron("", "web-1", code=1, startedAt=stamp(0))
+    await site.begin("", "web-2", startedAt=stamp(0))
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
+async def test_a_failure_does_not_wait_for_a_machine_that_has_only_registered():
+    site = await watch(MINUTELY)
+    # Until this start's due time has come, the schedule forgets no machine.
+    blocker = await site.block()
+    await site.begin(startedAt=stamp(3, 30))
+    await site.finish(blocker)
+    await site.register(at(3, 0.5), "web-2")
+    await site.play("sssF")
+
+    assert await site.check() == FAILED
