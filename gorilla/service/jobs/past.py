@@ -63,8 +63,6 @@ def is_older_than_retained(runs: RunHistory, at_ms: int, successes_max: int) -> 
         return False
     if runs.done[0].wall_ms > at_ms:
         return True
-    if len(runs.schedules) <= 1:
-        return False
     # The table drops from the largest series, so a monthly success outlives many hourly ones.
     [(largest, _)] = Counter(run.schedule_or_period for run in runs.done).most_common(1)
     oldest = next(run for run in runs.done if run.schedule_or_period == largest)

@@ -447,3 +447,17 @@ async def test_a_blocked_job_that_is_off_schedule_is_reported_once_beside_a_newe
     await site.begin(at(24 * 4 + 3))
 
     assert await site.check() == []
+
+
+@on_virtual_time
+async def test_an_old_run_without_a_schedule_does_not_hide_that_successes_were_dropped():
+    site = JobMachines(HOURLY, retaining(4))
+    await site.run(at(0), onceFor="v1")
+    for hour in range(1, 4):
+        await site.cron(at(hour))
+    assert await site.check(at(3, 30)) == []
+    for hour in range(4, 10):
+        await site.cron(at(hour))
+    await site.cron(at(10), code=1)
+
+    assert await site.check() == FAILED
