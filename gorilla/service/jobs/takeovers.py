@@ -10,10 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from gorilla.domain.limits import REGULAR_STARTER_STREAK
-from gorilla.domain.state.results import JobRun, RunHistory
+from gorilla.domain.state.results import JobRun, RunHistory, Schedule
 from gorilla.service.jobs.past import START_LAG_MS_MAX, compute_past_status
 from gorilla.service.jobs.records import ActiveRun, began_ms
-from gorilla.service.jobs.starts import FAILED_RUN_ENDS
+from gorilla.service.jobs.starts import CLOCK_TOLERANCE_MS, FAILED_RUN_ENDS
 from gorilla.service.jobs.states import JobState, JobStatus, ScheduleStatus
 
 TAKEOVER_MS_MAX: Final = 5_000
@@ -39,7 +39,18 @@ def hide_open_failure(job: JobStatus, at_ms: int, now_ms: int) -> JobStatus:
 def may_have_been_open(before: JobStatus, after: JobStatus, at_ms: int, now_ms: int) -> bool:
     """Return whether a takeover that has failed since may have been going on at ``at_ms``.
 
-    After an outage, such a takeover seems to have begun later than it did, so ``before`` lacks it.
+    A run's beginning is not recorded, but computed: the wall time of its end, less the time for
+    which it held the lock. That duration is cluster time, which stands still without a leader. So
+    an outage shortens the duration, and the run seems to have begun later::
+
+        03:00:20  web-1 fails.
+        03:00:21  web-2 takes over.
+        03:00:28  A check (``at_ms``) sees the takeover, and reports nothing.
+        03:00:30  The cluster has no leader for 10 s.
+        03:00:50  web-2 fails, after 19 s of cluster time. It seems to have begun at 03:00:31.
+
+    ``before`` is the status at 03:00:28 as it is reconstructed now. It shows a failure without a
+    takeover, which that check would have reported. Without this function, no check would report it.
     """
     found = _find_first_failure(before)
     if found is None:
@@ -48,17 +59,26 @@ def may_have_been_open(before: JobStatus, after: JobStatus, at_ms: int, now_ms: 
     for run in after.runs.undone:
         if not _is_takeover(failure, run.label, run.known_machine):
             continue
-        if not _was_started_after(after.runs, run, at_ms):
+        if not _was_started_late(after.runs, run, failure, at_ms):
             return _was_healthy(before, failed, failure, now_ms)
     return False
 
 
-def _was_started_after(runs: RunHistory, run: JobRun, at_ms: int) -> bool:
-    """Return whether the schedule's last start is after ``at_ms``, and is the start of ``run``."""
+def _was_started_late(runs: RunHistory, run: JobRun, failure: JobRun, at_ms: int) -> bool:
+    """Return whether the start of ``run`` is known, and too late for a takeover at ``at_ms``."""
     schedule = runs.find_schedule(run.label)
-    if schedule is None or schedule.last_start_wall_ms <= at_ms:
+    if schedule is None or not _is_last_start_of(schedule, run):
         return False
-    return abs(began_ms(run) - schedule.last_start_wall_ms) <= START_LAG_MS_MAX
+    # A start has its client's time, which no outage changes, but which may be ahead.
+    prompt_until_ms = failure.wall_ms + TAKEOVER_MS_MAX + CLOCK_TOLERANCE_MS
+    return schedule.last_start_wall_ms > max(at_ms, prompt_until_ms)
+
+
+def _is_last_start_of(schedule: Schedule, run: JobRun) -> bool:
+    """Return whether the schedule's last start, the only one that is recorded, began ``run``."""
+    if schedule.last_due_wall_ms != run.due_wall_ms or schedule.holder != run.holder:
+        return False
+    return 0 <= began_ms(run) - schedule.last_start_wall_ms <= START_LAG_MS_MAX
 
 
 def is_prompt_takeover(failure: JobRun, run: ActiveRun) -> bool:

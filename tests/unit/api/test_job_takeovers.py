@@ -52,6 +52,59 @@ async def test_a_failed_takeover_is_reported_after_an_outage_of_less_than_a_minu
 
 
 @on_virtual_time
+async def test_the_start_of_the_next_due_time_does_not_hide_a_failed_takeover():
+    site = await watch(MINUTELY, PAIR)
+    await site.cron(at(3, 1.3), "web-1", code=1)
+    takeover = await site.begin("", "web-2")
+    assert await site.check(at(3, 1.45)) == []
+
+    site.set_time(at(3, 1.8))
+    await site.finish(takeover, "exitCode=1")
+    await site.begin(at(3, 2), "web-2")
+
+    assert await site.check(at(3, 2.1)) == FAILED
+
+
+@on_virtual_time
+async def test_a_late_start_on_a_third_machine_does_not_hide_a_failed_takeover():
+    site = await watch_failure()
+    takeover = await site.begin("", "web-2")
+    assert await site.check(at(4, 0.3)) == []
+
+    await site.begin(at(4, 4.9), "web-3")
+    site.set_time(at(4, 5))
+    await site.finish(takeover, "exitCode=1")
+
+    assert await site.check(at(4, 6)) == FAILED
+
+
+@on_virtual_time
+async def test_a_later_start_by_the_same_owner_does_not_hide_a_failed_takeover():
+    site = await watch_failure()
+    takeover = await site.begin("", "web-2")
+    assert await site.check(at(4, 0.3)) == []
+
+    site.set_time(at(4, 5))
+    await site.finish(takeover, "exitCode=1")
+    await site.cron(at(4, 5.1), "web-2", code=1)
+
+    assert await site.check(at(4, 6)) == FAILED
+
+
+@on_virtual_time
+async def test_a_failed_takeover_is_reported_although_its_machines_clock_is_ahead():
+    site = await watch_failure()
+    takeover = await site.begin("", "web-2", startedAt=stamp(4, 0.4))
+    await asyncio.sleep(18)
+    assert await site.check() == []
+
+    site.set_time(at(4, 0.8))
+    await site.finish(takeover, "exitCode=1")
+
+    assert await site.check() == FAILED
+
+
+@on_virtual_time
 async def test_a_failure_after_a_stopped_attempt_waits_for_no_standby():
     site = await watch(HOURLY, PAIR)
     await site.finish(await site.begin(at(4), "web-2"), "")
