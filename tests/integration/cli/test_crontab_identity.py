@@ -108,6 +108,27 @@ def test_a_prefix_without_a_last_slash_is_known_without_the_option(
     ]
 
 
+@pytest.mark.parametrize(
+    ("production", "staging"), [("cron/prod-", "cron/staging-"), ("cron/", "staging-")]
+)
+def test_a_line_that_is_added_without_the_prefix_ends_no_schedule_of_a_namesake(
+    machine, second, starters, production, staging
+):
+    second.head = second.head.replace("=web-2", "=web-1")
+    for host, prefix in ((machine, production), (second, staging)):
+        host.write(NIGHTLY)
+        host.install("--prefix", prefix)
+    before = starters()
+    second.write(second.lines + "0 4 * * * uname\n")
+
+    second.install()
+    assert starters() == before | {("cron/uname", "0 4 * * *"): ["web-1"]}
+
+    second.edit("\n0 4 ", "\n0 5 ")
+    second.install("--prefix", staging)
+    assert starters() == before | {("cron/uname", "0 5 * * *"): ["web-1"]}
+
+
 def test_a_notifier_that_watches_more_jobs_does_not_make_them_the_crontabs_own(
     machine, second, starters
 ):

@@ -37,7 +37,9 @@ class Scope:
 
     The value of ``--prefix`` covers every name that begins with it. A prefix that the lines only
     imply covers no deeper name: ``cron/`` covers ``cron/backup``, but ``cron/staging/backup`` may
-    be another machine's.
+    be another machine's. Beside ``cron/staging-``, the prefix ``cron/`` covers only the lines' own
+    names: a line that is added without ``--prefix`` gets it, but ``cron/prod-backup`` may be
+    another machine's.
     """
 
     def __init__(self, versions: Sequence[Crontab], given_prefix: str | None = None) -> None:
@@ -52,13 +54,18 @@ class Scope:
             if not self._is_below_given_prefix(prefix):
                 self._implied.add(prefix)
         # A name that is chosen, or whose program was edited, shows only its last slash.
-        uncovered = [name for name in names if not self.covers(name)]
+        uncovered = [name for name in names if not self._is_below_prefix(name)]
         self._implied.update(map(_cut_after_last_slash, uncovered))
         if not self._given and not self._implied:
             self._implied.add(PREFIX_DEFAULT)
+        self._implied -= _list_fallback_prefixes({self._given, *self._implied})
+        self._names = names
 
     def covers(self, name: str) -> bool:
         name = to_nfc(name)
+        return name in self._names or self._is_below_prefix(name)
+
+    def _is_below_prefix(self, name: str) -> bool:
         if self._is_below_given_prefix(name):
             return True
         return any(_is_directly_below(name, prefix) for prefix in self._implied)
@@ -80,6 +87,16 @@ def _list_stated_prefixes(lines: Sequence[CronLine], names: Collection[str]) -> 
         if not is_wider:
             prefixes.add(watched)
     return prefixes
+
+
+def _list_fallback_prefixes(prefixes: Iterable[str]) -> set[str]:
+    """Return what stands in for the prefixes without a last slash, which are never inferred."""
+    fallbacks = set()
+    for prefix in prefixes:
+        shortened = _cut_after_last_slash(prefix)
+        if shortened != prefix:
+            fallbacks |= {shortened, shortened or PREFIX_DEFAULT}
+    return fallbacks
 
 
 def _list_derived_prefixes(lines: Sequence[CronLine]) -> set[str]:
