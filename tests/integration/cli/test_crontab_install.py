@@ -486,6 +486,24 @@ def test_double_runs_are_warned_of_only_if_a_line_may_replace_the_old_one(
     assert ("can run twice" in ran.err) == can_run_twice
 
 
+@pytest.mark.parametrize("name", [None, "db/pg-dump"])
+def test_a_local_line_is_recognised_although_the_name_spells_its_program_differently(
+    machine, second, name
+):
+    command = "cd /usr/bin && cd /usr/lib && cd /usr/share && cd && pg_dump shop"
+    line = f"gorilla cron {name} -c '{command}'" if name else command
+    for host in (machine, second):
+        host.add_program("pg_dump", "")
+        host.write(f"0 3 * * * {line}\n")
+        host.install("--prefix", "db/prod-")
+    machine.write(f"0 6 * * * {command} # gorilla: local\n")
+
+    ran = machine.install("--prefix", "db/")
+
+    assert "It remains on web-2" in ran.err
+    assert "can run twice" in ran.err
+
+
 def test_a_move_on_the_only_machine_can_repeat_only_todays_run(machine):
     machine.write(NIGHTLY)
     machine.install()

@@ -1,6 +1,8 @@
 """The warnings before an installation, each in a function of its own. None of them refuses it."""
 
+import re
 from collections.abc import Iterator
+from contextlib import suppress
 
 from gorilla.cli.crontab.checking.jobs import CheckedJob
 from gorilla.cli.crontab.checking.notifiers import Notifier, check_notifier_output
@@ -11,8 +13,9 @@ from gorilla.cli.crontab.installing.notifier import NotifierOptions
 from gorilla.cli.crontab.installing.plan import Plan
 from gorilla.cli.crontab.installing.request import InstallRequest
 from gorilla.cli.crontab.reading.invocations import is_notifier
-from gorilla.cli.crontab.reading.job_names import split_digest
+from gorilla.cli.crontab.reading.job_names import find_derived_prefix, make_stem, split_digest
 from gorilla.cli.crontab.reading.lines import Cron, CronLine
+from gorilla.cli.crontab.reading.shell_words import ShellSyntaxError, parse_shell_line
 from gorilla.cli.crontab.reading.time_fields import identify_schedule
 from gorilla.cli.invocation import CliState
 from gorilla.text.quantities import format_count
@@ -86,10 +89,16 @@ def _may_be_replaced(plan: Plan, departure: Departure) -> bool:
 
 def _resembles_old_line(line: CronLine, departure: Departure) -> bool:
     """A plain line has no name, so only its time or its program shows which job it was."""
-    name = split_digest(departure.name)[0] or departure.name
-    if name.rpartition("/")[2] in line.command:
+    if identify_schedule(line.schedule) == identify_schedule(departure.schedule):
         return True
-    return identify_schedule(line.schedule) == identify_schedule(departure.schedule)
+    with suppress(ShellSyntaxError):
+        commands = parse_shell_line(line.command, {}, knows_bash=False).commands
+        if find_derived_prefix(departure.name, commands) is not None:
+            return True
+    name = split_digest(departure.name)[0] or departure.name
+    stem = make_stem(name.rpartition("/")[2])
+    # Word by word, because a stem is cut to a maximum length.
+    return any(stem in make_stem(word) for word in re.split(r"[\s/]+", line.command))
 
 
 def _has_new_schedule(report: CheckReport) -> bool:
