@@ -21,14 +21,16 @@ STYLES: Final = {
 }
 _OUTER_SPACES_PATTERN: Final = r"\A +| +\Z"
 _BREAK_AFTER_CHARS: Final = "/-_.:,;@+"
+_PROSE_AFTER_OPTION_PATTERN: Final = r"(?:[A-Za-z][A-Za-z']*|\d)(?! --)(?:[.,:;)]+$|[.,:;)]* )"
+"""Matches a plain word or a digit that punctuation or more prose follows."""
 _COMMAND_START_PATTERN: Final = (
     r"(?<![^\s(`])(?:(?:gorillad?|chmod|chown|curl|export|kill|pip|uv) \S|GRANT |CREATE )"
-    r"""|(?<![^\s(`])--[a-z-]+ (?:\$?['"]|\S*[^\s.]$)"""
-    r"|(?<=Write: )\S|crontab - <"
+    r"|/gorilla (?:cron|job|run|--)|crontab (?:- <|-r &&)"
+    r"|^-?(?:@[a-z]+|[\d*][\d*/,~-]* +[\d*][\d*/,~-]*) |(?<=Write: )\S"
+    rf"|(?<![^\s(`])--[a-z-]+ (?!{_PROSE_AFTER_OPTION_PATTERN})\S"
 )
 """Matches the start of a shell command, of a crontab line, or of an option to paste, in a message
-from this program or from a node. An option is prose, unless its value is quoted, or ends the
-message without a full stop."""
+from this program or from a node."""
 
 
 class StyledText(NamedTuple):

@@ -179,3 +179,30 @@ def test_the_command_of_a_remedy_stays_in_one_line(width):
 )
 def test_an_option_begins_a_line_only_if_it_is_to_be_pasted(lines):
     assert render_view(" ".join(lines), 30) == lines
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "0 3 * * * /usr/local/bin/gorilla cron db/dump --attempts 1 -c 'pg_dump shop | gzip'",
+        "*/5 8-18 * * mon-fri cd /srv && gorilla cron db/dump -c 'pg_dump shop | gzip'",
+        "@daily $GORILLA cron db/dump -c 'pg_dump shop | gzip'",
+        "/usr/local/bin/gorilla job notify --prefix cron/ --webhook-file hook",
+    ],
+)
+def test_a_crontab_line_is_never_broken(line):
+    assert render_view(f"Write:\n{line}", 30) == ["Write:", line]
+
+
+@pytest.mark.parametrize(
+    "pasted",
+    [
+        "--reuse --owner root@web-1:1519-addd01",
+        "--snapshot 20270301T030000Z-0000000000001234.",
+        "--once-for 2027-03-01T03:00:00Z. With --schedule, a repeat counts.",
+        "--limit 3 --max-timeout 5m. To keep them, repeat the command.",
+        "crontab -r && gorilla crontab install",
+    ],
+)
+def test_options_and_commands_to_copy_stay_together(pasted):
+    assert render_view(f"To do that, please use {pasted}", 30) == ["To do that, please use", pasted]

@@ -330,4 +330,5 @@ def _describe_outside_part(own: OwnLine) -> str:
     )
     if not corrected:
         return f"{cause} Move it inside the quotes of -c."
-    return f"{PROGRAM}: {cause} Write:\n{corrected}"  # only one-line messages get the prefix
+    # Only one-line messages get the prefix, and a tab would be printed as an escape.
+    return f"{PROGRAM}: {cause} Write:\n{corrected.expandtabs(1)}"
