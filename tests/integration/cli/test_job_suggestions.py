@@ -49,7 +49,15 @@ def test_an_unknown_schedule_of_a_known_job_gets_no_suggestion(shell):
     assert (result.code, "Did you mean" in result.err) == (ExitCode.NOT_FOUND, False)
 
 
-async def test_a_name_outside_the_tokens_prefix_gets_suggestions_from_its_own_jobs_only():
+@pytest.mark.parametrize(
+    ("command", "code"), [("show", ExitCode.DENIED), ("run", ExitCode.NOT_FOUND)]
+)
+async def test_a_name_outside_the_tokens_prefix_gets_suggestions_from_its_own_jobs_only(
+    command, code, tmp_path
+):
+    crontab = tmp_path / "crontab"
+    crontab.touch()
+
     def register(token, name):
         with Client(api.api.base_url, token=token) as client:
             client.jobs.register(name, "@yearly", owner="cron")
@@ -59,8 +67,10 @@ async def test_a_name_outside_the_tokens_prefix_gets_suggestions_from_its_own_jo
         other = await api.allow("db", grant(Right.LOCK, prefixes=("db/",)))
         await asyncio.to_thread(register, own, DUMP)
         await asyncio.to_thread(register, other, "db/pg-dump")
-        show = ("job", "show", "pg-dump", f"--token={own}")
-        result = await asyncio.to_thread(Shell(api.api.base_url), *show)
+        words = ("job", command, "pg-dump", f"--token={own}")
+        result = await asyncio.to_thread(
+            Shell(api.api.base_url), *words, GORILLA_CRONTAB=str(crontab)
+        )
 
-    assert result.code == ExitCode.DENIED
+    assert result.code == code
     assert result.sentence.endswith(f"Did you mean {DUMP}?")

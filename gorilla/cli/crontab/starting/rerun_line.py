@@ -31,7 +31,7 @@ from gorilla.cli.jobs.selection import fetch_all_job_names, suggest_job_names
 from gorilla.cli.jobs.views import describe_machine
 from gorilla.cli.run.wrapper import has_controlling_terminal
 from gorilla.cli.terminal.signals import INTERRUPT_HANDLER
-from gorilla.client.errors import GorillaError, NotFound
+from gorilla.client.errors import Forbidden, GorillaError, NotFound
 from gorilla.text.shell import format_command
 from gorilla.wire.jobs import JobBody
 
@@ -124,7 +124,9 @@ def _describe_other_places(cli: CliState, name: str, local_names: Sequence[str])
         return f"The cluster knows no such job. {suggestion}".rstrip()
     except (GorillaError, CommandError) as error:
         unknown = f"Its other machines are unknown: {explain_error(error).sentence}"
-        return f"{unknown} {suggest_job_names(name, local_names)}".rstrip()
+        # Without its prefix, a name is outside the token's rights.
+        cluster_names = fetch_all_job_names(cli) if isinstance(error, Forbidden) else []
+        return f"{unknown} {suggest_job_names(name, [*local_names, *cluster_names])}".rstrip()
 
 
 def _describe_machines(job: JobBody) -> str:
