@@ -119,7 +119,7 @@ def require_local_lines(crontab: Crontab, texts: Iterable[str]) -> None:
 def refuse_connection_options(given: GlobalOptions) -> None:
     if given.endpoints or given.context or given.token:
         raise CommandError(
-            "The check uses cron's settings, so leave out --endpoint, --context and --token. "
+            "This command uses cron's settings, so leave out --endpoint, --context and --token. "
             "Choose the cluster with gorilla context, or in the crontab."
         )
 

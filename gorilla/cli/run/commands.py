@@ -46,8 +46,6 @@ from gorilla.client.errors import (
     Overdue,
     Unavailable,
 )
-from gorilla.client.provenance import read_machine_name
-from gorilla.wire.job_provenance import repair_machine_name
 
 if TYPE_CHECKING:
     from gorilla.cli.run.outage_messages import OutageMessages
@@ -452,6 +450,10 @@ def _has_failed_elsewhere(cli: CliState, options: JobOptions, error: GorillaErro
 
 def _has_run_here(cli: CliState, resource: str, run: "RunBody") -> bool:
     """Return whether this user has done a job's run on this machine."""
+    # Imported here, because a start without a schedule never needs them.
+    from gorilla.client.provenance import read_machine_name  # noqa: PLC0415
+    from gorilla.wire.job_provenance import repair_machine_name  # noqa: PLC0415
+
     if not run.owner.startswith(f"{current_user()}:"):
         return False
     # Clones share the host name in their owners; only the job's record has their own names.

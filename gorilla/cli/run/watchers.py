@@ -15,7 +15,6 @@ from gorilla.cli.terminal.times import format_timestamp
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, Unauthenticated, Unavailable
 from gorilla.client.settings import ClientSettings
-from gorilla.text.prefixes import find_common_prefix
 from gorilla.text.quantities import format_duration
 from gorilla.wire.problems import ProblemCode
 
@@ -81,6 +80,8 @@ class RevocationWatcher:
             self._read_events(client, on_lost)
 
     def _read_events(self, client: Client, on_lost: Callable[[], object]) -> None:
+        from gorilla.text.prefixes import find_common_prefix  # noqa: PLC0415 - not for short runs
+
         prefix = find_common_prefix(self._holds)
         with self._thread_lock:
             if self._stopped.is_set():

@@ -39,7 +39,11 @@ GORILLAD_COMMANDS = {
 RETRYING_COMMANDS = {"gorilla elect"}
 """Commands that retry until Ctrl-C."""
 
-NETWORK_COMMANDS = [one for one in VERBS if one.id not in GORILLAD_COMMANDS | RETRYING_COMMANDS]
+INSTALLED_CRONTAB_COMMANDS = {"gorilla crontab uninstall", "gorilla job run"}
+"""Commands that take their cluster from the user's crontab; their own tests have a dead one."""
+
+OTHER_COMMANDS = GORILLAD_COMMANDS | RETRYING_COMMANDS | INSTALLED_CRONTAB_COMMANDS
+NETWORK_COMMANDS = [one for one in VERBS if one.id not in OTHER_COMMANDS]
 
 REPORTING_COMMANDS = {"doctor"}
 """Commands whose report of the problem is their output, on stdout."""
