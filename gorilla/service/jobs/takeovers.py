@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from gorilla.domain.holders import is_same_host
 from gorilla.domain.limits import REGULAR_STARTER_STREAK
 from gorilla.domain.state.results import JobRun, RunHistory, Schedule
 from gorilla.service.jobs.past import START_LAG_MS_MAX, compute_past_status
@@ -76,7 +77,9 @@ def _was_started_late(runs: RunHistory, run: JobRun, failure: JobRun, at_ms: int
 
 def _is_last_start_of(schedule: Schedule, run: JobRun) -> bool:
     """Return whether the schedule's last start, the only one that is recorded, began ``run``."""
-    if schedule.last_due_wall_ms != run.due_wall_ms or schedule.holder != run.holder:
+    # ``gorilla job run`` repeats its start under another owner name, to restore the attempts.
+    is_same_starter = schedule.holder == run.holder or is_same_host(schedule.holder, run.holder)
+    if schedule.last_due_wall_ms != run.due_wall_ms or not is_same_starter:
         return False
     return 0 <= began_ms(run) - schedule.last_start_wall_ms <= START_LAG_MS_MAX
 

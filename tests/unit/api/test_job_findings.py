@@ -41,6 +41,20 @@ async def test_a_failure_that_is_repeated_later_on_another_machine_is_reported_o
     assert await site.check(at(27, 21)) == []
 
 
+@on_virtual_time
+async def test_a_failed_repeat_whose_machine_stores_the_limit_again_is_reported_once():
+    site = await watch(DAILY, PAIR)
+    await site.cron(at(27), "web-1", code=1, attempts=1)
+    assert await site.check(at(27, 1)) == ["exitCode"]
+
+    # As gorilla job run does it: the second start is refused, and only restores the limit.
+    repeat = await site.begin(at(27, 20), "web-2", owner="root@web-2:71-a1b2c3", attempts=2)
+    await site.begin("", "web-2", owner="root@web-2:71-d4e5f6", attempts=1)
+    await site.finish(repeat, "exitCode=1")
+
+    assert await site.check(at(27, 21)) == []
+
+
 # Overruns
 
 
