@@ -87,10 +87,15 @@ SEEDS = {
 ONCE_BROKEN = [("everything", 100_019), ("backlog5", 100_040), ("backlog", 100_530), ("lying", 11)]
 RUNS = [(profile, seed) for profile, count in SEEDS.items() for seed in range(1, count + 1)]
 RUNS += ONCE_BROKEN
+# A hold begins in one gap of the history and ends in the next.
+FOUND_A_BUG = [("late_writes", 49)]
+RUNS += FOUND_A_BUG
 
 
 def is_short(profile: str, seed: int) -> bool:
     """Return whether ``make ci`` runs this seed: seed 1 of most profiles, one with five nodes."""
+    if (profile, seed) in FOUND_A_BUG:
+        return True
     # These repeat another profile with more nodes or other numbers.
     is_long = profile.endswith("5") or profile in {
         "short_queueing",

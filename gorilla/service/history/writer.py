@@ -368,10 +368,15 @@ class HistoryWriter:
         """Record a gap for events that were dropped before they were written; write the rest."""
         # Read the events now: the first of them may be dropped while the gap is being recorded.
         events = self._events.after(state.number, self._events_per_write)
+        # If the holds were not reconciled after an earlier gap, one that began in that gap may end
+        # in this one. The history then never learns of it, so the time between is incomplete too.
+        from_ms = state.at_ms
+        if state.unsettled_ms is not None:
+            from_ms = min(from_ms, state.unsettled_ms)
         gap = HistoryGap(
             first_number=state.number + 1,
             last_number=self._events.first_number - 1,
-            from_ms=state.at_ms,
+            from_ms=from_ms,
             to_ms=max(self._oldest_event_ms(), state.at_ms),
         )
         # A hold that was already compared may have ended in this gap.
