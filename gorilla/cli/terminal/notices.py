@@ -33,6 +33,7 @@ NO_RESPONSE_NOTICE_DELAY_S: Final = 1.0
 _LAZY_MODULES: Final = (
     "gorilla.client._sync.areas",
     "gorilla.client.core.events",
+    "gorilla.text.prefixes",
     "gorilla.wire.access",
     "gorilla.wire.events",
 )
