@@ -20,7 +20,7 @@ from gorilla.cli.options import (
     option,
     selector_option,
 )
-from gorilla.cli.policy_side_effects import describe_side_effects
+from gorilla.cli.policy_side_effects import describe_side_effects, find_applicable_policy
 from gorilla.cli.terminal.tables import Cell, Column, StyledText
 from gorilla.cli.terminal.times import seconds_between
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused
@@ -185,8 +185,7 @@ def _warn_of_shortened_holds(cli: CliState, prefix: str) -> None:
     """Warn about current holds under ``prefix`` that the applicable policy will shorten."""
     client = cli.client()
     policies = client.policies.list().policies
-    matching = [one for one in policies if prefix.startswith(one.prefix)]
-    made = max(matching, key=lambda one: len(one.prefix), default=None)
+    made = find_applicable_policy(policies, prefix)
     if made is None or not (made.max_timeout or made.max_lifetime):
         return
     longer = tuple(

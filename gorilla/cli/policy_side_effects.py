@@ -24,9 +24,14 @@ def describe_side_effects(made: PolicyBody, before: Sequence[PolicyBody] | None)
     return [warning for warning in warnings if warning]
 
 
+def find_applicable_policy(policies: Sequence[PolicyBody], prefix: str) -> PolicyBody | None:
+    """Return the policy with the longest prefix that ``prefix`` begins with, or None."""
+    matching = [policy for policy in policies if prefix.startswith(policy.prefix)]
+    return max(matching, key=lambda policy: len(policy.prefix), default=None)
+
+
 def _describe_lost_rules(made: PolicyBody, before: Sequence[PolicyBody]) -> str | None:
-    matching = [policy for policy in before if made.prefix.startswith(policy.prefix)]
-    previous = max(matching, key=lambda policy: len(policy.prefix), default=None)
+    previous = find_applicable_policy(before, made.prefix)
     if previous is None:
         return None
     kept = _format_options(made)

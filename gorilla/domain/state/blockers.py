@@ -77,9 +77,8 @@ class BlockerFinder:
         self._cache_waiters_ahead(lock)
         holders, capacity = self._graph.holders(lock), self._graph.capacity(lock)
         before = len(holders) + len(self._ahead)
-        if before < capacity.allowed_by_holders(holders) and all(
-            before < capacity.allowed_by(slots) for slots in self._slots_in_line
-        ):
+        holders_leave_room = before < capacity.allowed_by_holders(holders)
+        if holders_leave_room and before < min(map(capacity.allowed_by, self._slots_in_line)):
             return {}
         includes_shared = self._waiter.slots != SHARED or before >= capacity.holders_max
         if includes_shared not in self._owners:
