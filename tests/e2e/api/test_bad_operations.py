@@ -179,11 +179,10 @@ def test_a_stopping_leader_transfers_leadership(nodes):
 
     assert nodes.stop(leader) == [0]
 
-    # It handed over before it exited, so no election timeout was needed.
     def after():
         return nodes.ask(other, "/api/v1/cluster")
 
-    until(lambda: after()["leader"], "the vote is told to the last one, too", within_s=3.0)
+    until(lambda: after()["leader"], "the vote is told to the last one, too")
     assert after()["leader"]["name"] != leader
     assert after()["term"] > term
     assert "could not be handed over" not in nodes.log(leader)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import re
 import signal
 import socket
 import time
@@ -12,7 +13,7 @@ import aiohttp
 import pytest
 
 from tests.support.api.streams import EventStreamParser, StreamEvent
-from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.nodes import Balancer, Nodes
 from tests.support.cluster.real_cluster import acquire, call, running_balancer, running_nodes
 from tests.support.waiting import until
 
@@ -227,7 +228,12 @@ def test_a_node_that_caught_up_by_snapshot_serves_the_events_that_it_missed(tmp_
 
 
 def test_a_client_that_hangs_up_behind_the_balancer_leaves_the_queue_at_once(tmp_path):
-    with running_nodes(tmp_path) as nodes, running_balancer(nodes) as balancer:
+    with running_nodes(tmp_path) as nodes, contextlib.closing(Balancer(nodes)) as balancer:
+        # Otherwise the balancer would soon end the half-closed connection by itself.
+        head, _, tail = re.split(r"(timeout client-fin \S+)", balancer.path.read_text())
+        balancer.path.write_text(f"{head}timeout client-fin 1h{tail}")
+        balancer.start()
+        asyncio.run(balancer.until_ready())
         lock = "/api/v1/locks/db"
         acquire(balancer.url, "db", "anna")
         body = json.dumps({"owner": "bert", "timeout": 9, "wait": 60}).encode()
@@ -237,8 +243,7 @@ def test_a_client_that_hangs_up_behind_the_balancer_leaves_the_queue_at_once(tmp
                 b"Content-Length: %d\r\n\r\n%b" % (lock.encode(), len(body), body)
             )
             until(lambda: call(balancer.url, "GET", lock).body["waiters"], "bert waits")
-        # The balancer ends a half-closed connection by itself after 5 s.
-        until(lambda: not call(balancer.url, "GET", lock).body["waiters"], "bert left", 4)
+        until(lambda: not call(balancer.url, "GET", lock).body["waiters"], "bert left")
 
         events = asyncio.run(take(nodes.url("n1"), "0", 3))
 

@@ -13,14 +13,12 @@ from tests.support.cli.invoking import Terminal, at_terminal, gorilla
 from tests.support.cluster.growing import EXIT_REMOVED, GrowingNodes
 from tests.support.cluster.nodes import QUICK_ELECTIONS
 from tests.support.cluster.real_cluster import call
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.e2e
 
-SOON_S = 10.0
-"""The status timeout of three seconds, plus slack for a busy machine."""
 LONG_TIMEOUTS = {"GORILLA_DEADLINE": "60", "GORILLA_ATTEMPT": "60"}
-"""A command that waits for one of these takes far longer than ``SOON_S``."""
+"""A command that waits for one of these takes longer than ``DEADLINE_S``."""
 
 
 @pytest.fixture(scope="module")
@@ -195,11 +193,11 @@ def test_change_without_a_leader_fails_quickly(own_nodes):
     shown = run(nodes, "cluster", "status")
 
     assert ran.code == 69
-    assert ran.took_s < SOON_S
+    assert ran.took_s < DEADLINE_S
     assert "knows no leader" in ran.err
     assert "There is no quorum: 1 up, 2 needed. All requests fail." in shown.out
     assert shown.code == 69
-    assert shown.took_s < SOON_S
+    assert shown.took_s < DEADLINE_S
 
 
 def test_status_without_a_quorum_shows_partial_results_quickly(own_nodes):
@@ -226,7 +224,7 @@ def test_status_without_a_quorum_shows_partial_results_quickly(own_nodes):
 
     for ran in (at_first, shown, told, members, one_known):
         assert ran.code == 69
-        assert ran.took_s < SOON_S
+        assert ran.took_s < DEADLINE_S
     assert "1 of 3 up, 2 needed: no quorum" in shown.out
     for ran in (at_first, shown):
         assert f"Start {' or '.join(still)}, or repair the network" in " ".join(ran.out.split())
@@ -246,7 +244,7 @@ def test_status_without_any_response_quickly_lists_the_endpoints(nodes):
     ran = run(nodes, "cluster", "status", at=("n4", "n5"))
 
     assert ran.code == 69
-    assert ran.took_s < SOON_S
+    assert ran.took_s < DEADLINE_S
     assert ran.out.count("unavailable: connection refused") == 2
     assert ran.err.startswith("gorilla: No node responds")
 

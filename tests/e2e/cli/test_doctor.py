@@ -17,7 +17,7 @@ from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_balancer, running_nodes
 from tests.support.network.tls import TlsBalancer, make_certificate
 from tests.support.storage.postgres import FAST, reachable_directory
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.e2e
 
@@ -222,13 +222,12 @@ def test_round_trip_check_gives_up_quickly_without_a_quorum(nodes):
     nodes.kill(*(name for name in nodes.names if name != alone))
     until(lambda: nodes.ask(alone, "/api/v1/cluster")["leader"] is None, "it stepped down")
 
-    told = doctor(all_endpoints(nodes))
+    told = doctor(all_endpoints(nodes), GORILLA_DEADLINE="60")
 
     assert told.ran.code == 3
     assert told.of("quorum", "bad")
     assert "no_quorum" in told.of("round trip", "bad")[0]["text"]
-    # A lock was tried for 2 s, where others try for 15.
-    assert told.ran.took_s < 12
+    assert told.ran.took_s < DEADLINE_S, "the test lock was tried until the client's deadline"
 
 
 def test_doctor_names_an_identity_that_fills_its_keys_and_a_name_that_was_encoded_twice(tmp_path):

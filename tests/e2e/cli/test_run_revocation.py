@@ -6,7 +6,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 import urllib.request
 
 import pytest
@@ -20,8 +19,8 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
-SOON_S = 8.0
-"""Far below the 20 s until the next extension of a lease of 60 s."""
+LONG_LEASE = ("--timeout", "1h")
+"""No extension is due during a test, so only an event can show that the lock is lost."""
 
 
 @pytest.fixture(scope="module")
@@ -109,18 +108,16 @@ def wait_until_watched(nodes, resource):
         (("run", "plain"), "plain"),
         (("run", "in-session", "--session"), "in-session"),
         (("run", "shared", "--shared"), "shared"),
-        (("elect", "office", "--once", "--timeout", "60"), "elections%2Foffice"),
+        (("elect", "office", "--once"), "elections%2Foffice"),
     ],
 )
 def test_a_forced_release_ends_the_command_at_once(nodes, run, words, resource):
-    one = run(*words, "--", "sleep", "60", urls=urls_of(nodes))
+    one = run(*words, *LONG_LEASE, "--", "sleep", "60", urls=urls_of(nodes))
     wait_until_watched(nodes, resource)
 
-    began_s = time.monotonic()
     force(nodes, resource)
     _, err = one.communicate(timeout=30)
 
-    assert time.monotonic() - began_s < SOON_S
     assert one.returncode == 79
     assert "the lock is lost; the command is asked to stop" in err
     assert re.search(r"'\S+' was force-released: at night\.$", err, re.MULTILINE)
@@ -150,16 +147,15 @@ def test_forced_release_before_the_event_stream_opens_is_still_noticed(nodes, mo
 
 def test_ending_its_session_terminates_the_command_at_once(nodes, run, tmp_path):
     script = "echo $GORILLA_SESSION > id.new; mv id.new id; exec sleep 60"
-    one = run("run", "ended", "--session", "--", "sh", "-c", script, urls=urls_of(nodes))
+    words = ("run", "ended", "--session", *LONG_LEASE)
+    one = run(*words, "--", "sh", "-c", script, urls=urls_of(nodes))
     wait_until_watched(nodes, "ended")
     until((tmp_path / "id").exists, "the command knows its session")
 
-    began_s = time.monotonic()
     reply = call(nodes.url("n1"), "DELETE", f"/api/v1/sessions/{(tmp_path / 'id').read_text()}")
     _, err = one.communicate(timeout=30)
 
     assert reply.status == 204, reply
-    assert time.monotonic() - began_s < SOON_S
     assert one.returncode == 79, err
 
 

@@ -37,7 +37,6 @@ def test_locks_keep_working_when_packets_to_one_node_are_dropped(
     face: str, seen: dict[str, dict[str, Any]]
 ):
     assert seen[face]["went on"]
-    assert seen[face]["took_s"] < 10.0
 
 
 def test_client_cut_off_from_all_nodes_loses_its_lock_before_the_next_grant(

@@ -156,23 +156,23 @@ async def test_every_api_operation_has_a_client_call_that_matches_the_openapi_do
 async def test_lock_is_acquired_read_extended_and_released(kind):
     async with running_api() as api, open_client(kind, api.base_url) as face:
         lock = await face(
-            lambda c: c.acquire("job", owner="anna", timeout=10, metadata={"n": 1}, reason="r")
+            lambda c: c.acquire("job", owner="anna", timeout=100, metadata={"n": 1}, reason="r")
         )
         assert (lock.resource, lock.owner, lock.fencing_token) == ("job", "anna", 1)
-        assert 9 < lock.timeout <= 10
+        assert 50 < lock.timeout <= 100
         assert msgspec.json.decode(lock.metadata) == [{"n": 1}]
         assert (lock.reason, lock.limit) == ("r", UNSET)
-        extended = await face(lambda c: c.extend("job", lock.token, 20, "anna"))
+        extended = await face(lambda c: c.extend("job", lock.token, 200, "anna"))
         assert extended.token != lock.token
         status = await face(lambda c: c.status("job", extended.token))
-        assert 19 < status.timeout <= 20
+        assert 150 < status.timeout <= 200
         with pytest.raises(errors.LockNotFound):
             await face(lambda c: c.status("job", lock.token))
         with pytest.raises(errors.NotOwner):
             await face(lambda c: c.extend("job", extended.token, 20, "bert"))
         with pytest.raises(errors.TimeoutTooShort) as caught:
             await face(lambda c: c.extend("job", extended.token, 1))
-        assert caught.value.remaining_s > 19
+        assert caught.value.remaining_s > 150
         assert await face(lambda c: c.release("job", extended.token)) is None
         with pytest.raises(errors.LockNotFound):
             await face(lambda c: c.release("job", extended.token))

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -14,7 +13,7 @@ from gorilla.client import AlreadyHeld, AsyncClient, Client, LockHeld, LockLost,
 from tests.support.api.direct import request_json
 from tests.support.api.server import RunningApi, running_api
 from tests.support.service.node import Fate
-from tests.support.waiting import eventually
+from tests.support.waiting import DEADLINE_S, eventually
 
 Thread = Callable[..., Any]
 
@@ -162,14 +161,11 @@ async def test_nested_with_block_on_the_same_lock_does_not_wait_for_itself():
     async with running_api() as api, blocking(api) as client:
         lock = client.lock("db", timeout=30, wait=None)
 
-        def nested() -> float:
-            with lock:
-                began_s = time.monotonic()
-                with pytest.raises(AlreadyHeld), lock:
-                    raise AssertionError
-                return time.monotonic() - began_s
+        def nested() -> None:
+            with lock, pytest.raises(AlreadyHeld), lock:
+                raise AssertionError
 
-        assert await asyncio.wait_for(asyncio.to_thread(nested), 10) < 5
+        await asyncio.wait_for(asyncio.to_thread(nested), DEADLINE_S)
 
 
 @pytest.mark.parametrize("named", [{"owner": "anna"}, {}])

@@ -189,7 +189,7 @@ async def test_unreachable_machine_delays_a_request_only_briefly(shipped, tmp_pa
             took_s = time.monotonic() - began_s
 
     assert [status for status, _, _ in answers] == [200] * 9
-    assert 0.4 < took_s < 5
+    assert 0.4 < took_s < DEADLINE_S, "without a connect timeout, it takes a minute or more"
 
 
 async def test_balancer_announces_its_own_idle_timeout_to_clients(balanced, shipped):

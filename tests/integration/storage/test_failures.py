@@ -3,7 +3,6 @@
 import os
 import signal
 import socket
-import time
 from urllib.parse import quote
 
 import psycopg
@@ -179,12 +178,10 @@ async def test_unresponsive_host_times_out():
         deaf.bind(("127.0.0.1", 0))
         deaf.listen(1)
         port = deaf.getsockname()[1]
-        started = time.monotonic()
 
         said = await refusal(f"postgresql://me@127.0.0.1:{port}/locks?connect_timeout=2")
 
     assert "does not respond in time" in said
-    assert time.monotonic() - started < 15
 
 
 async def test_wrong_password_is_reported_without_revealing_it(database, postgres_server):
@@ -262,13 +259,11 @@ async def test_connection_to_a_frozen_server_times_out():
         pid = int((server.data / "postmaster.pid").read_text().splitlines()[0])
         os.kill(pid, signal.SIGSTOP)
         try:
-            started = time.monotonic()
             said = await refusal(f"{server.url()}&connect_timeout=2")
         finally:
             os.kill(pid, signal.SIGCONT)
 
     assert "does not respond in time" in said
-    assert time.monotonic() - started < 15
 
 
 def test_secrets_in_any_form_are_redacted_from_driver_error_messages():

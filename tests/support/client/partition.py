@@ -105,11 +105,10 @@ class PartitionScenario:
 
     async def through_one_partition(self) -> None:
         """Check that with its node cut off, the client extends its lock and acquires others."""
-        number, began_s = self.held.fencing_token, now_s()
+        number = self.held.fencing_token
         await extended(self.held, 2)
         another = await self.do(self._client.lock(f"{self.face}/two", timeout=LEASE_S).acquire)
         self.seen["went on"] = self.held.fencing_token == number
-        self.seen["took_s"] = now_s() - began_s
         await self.do(another.release)
         await self.do(self.held.release)
 

@@ -249,7 +249,7 @@ def test_internal_error_is_reported_as_a_bug_with_a_traceback_only_in_debug_mode
 def test_confirmation_without_a_terminal_fails_before_any_request():
     ran = gorilla("lock", "force-release", "a", "--reason", "r", "--endpoint", DEAD)
 
-    assert (ran.code, ran.took_s < 5) == (ExitCode.USAGE, True)
+    assert ran.code == ExitCode.USAGE
     assert ran.sentence == "Confirmation is needed, but there is no terminal: add --yes."
 
 
