@@ -11,7 +11,8 @@ can a schema require that a save with an outcome also releases, or that the head
 offset agrees with the time zone; that header is removed. Nor that a machine which leaves a job is
 the one in the header; both are replaced. A node reads a job's headers only with a label or a
 schedule, so a request with an invalid header gets one. The extensions of a lock and of a group
-share their schema, but only a lock can leave its group.
+share their schema, but only a lock can leave its group. A policy's valid ``limit`` is lowered to
+its ``maxHolders``.
 
 The schema of a name covers what all names have in common. Invisible characters, which new locks
 reject, are removed from valid names here. So is whatever makes a new prefix or owner look like a
@@ -39,6 +40,7 @@ from gorilla.api.parameters import (
 from gorilla.service.locks.names import find_name_error, find_new_prefix_error
 from gorilla.values.prefixes import find_owner_error
 from gorilla.wire import outer_holds
+from gorilla.wire.bodies import HOLDERS_MAX
 from gorilla.wire.fields import NUMBER_STRING_CHARS_MAX, FieldRuleError, validate_name_text
 from gorilla.wire.history import parse_timestamp_ms
 from gorilla.wire.job_provenance import MACHINE_HEADER
@@ -84,6 +86,7 @@ def before_call(context, case, **kwargs):
     adjust_job_headers(case)
     adjust_departure(case)
     adjust_group_extension(case)
+    adjust_policy_limit(case)
     query = case.query or {}
     if case.path.startswith(MEMBERSHIP_PATHS) and query.get("dry_run", False) in (False, "false"):
         case.query = {**query, "dry_run": "true"}
@@ -139,6 +142,17 @@ def adjust_group_extension(case) -> None:
     body = case.body if case.path == GROUP and isinstance(case.body, dict) else {}
     if body.get("leaveGroup") is True and body.get("keepToken") is not True:
         case.body = {**body, "leaveGroup": False}
+
+
+def adjust_policy_limit(case) -> None:
+    body = case.body if case.path == POLICIES and isinstance(case.body, dict) else {}
+    limit, holders_max = body.get("limit"), body.get("maxHolders")
+    if is_valid_limit(limit) and is_valid_limit(holders_max):
+        case.body = {**body, "limit": min(limit, holders_max)}
+
+
+def is_valid_limit(limit: object) -> bool:
+    return type(limit) is int and 1 <= limit <= HOLDERS_MAX
 
 
 def is_valid_name(text: object) -> bool:
