@@ -3,6 +3,7 @@
 ``make ci`` runs ``make bench``. The others are long: each repeats such a run with another load.
 """
 
+import itertools
 import re
 import signal
 import subprocess
@@ -68,13 +69,16 @@ def markdown_tables(lines):
 @pytest.mark.long
 @pytest.mark.needs("etcd-3.5", "go", "node", "npm")
 def test_programs_benchmark_compares_each_language_with_etcd_and_another_tree():
-    short = ["--rounds=1", "--seconds=2", "--callers=2", "--rivals=2", f"--before={ROOT}"]
+    few = ["--waiters=2", "--callers=2", "--rivals=2"]
+    short = ["--rounds=1", "--seconds=2", *few, f"--before={ROOT}"]
 
-    lines = run_benchmark("benchmarks.languages", *short, seconds_max=3 * RUN_S_MAX)
+    lines = run_benchmark("benchmarks.languages", *short, seconds_max=4 * RUN_S_MAX)
 
     rates, p99s, costs = markdown_tables(lines)
-    assert [row["program"] for row in rates[::2]] == [*LANGUAGES.values()]
-    assert [row["callers"] for row in rates] == ["2", "2 on one lock"] * len(LANGUAGES)
+    assert [(row["program"], row["callers"]) for row in rates] == [
+        *itertools.product(LANGUAGES.values(), ["2, wait=60"]),
+        *itertools.product(LANGUAGES.values(), ["2", "2 on one lock"]),
+    ]
     assert all(float(row[f"÷ {name}"]) > 0 for row in p99s + costs for name in ("etcd", "before"))
     assert any(line.endswith("holds of one lock: none.") for line in lines)
     assert "- Failed cycles: none." in lines
