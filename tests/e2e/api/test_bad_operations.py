@@ -183,7 +183,9 @@ def test_a_stopping_leader_transfers_leadership(nodes):
         return nodes.ask(other, "/api/v1/cluster")
 
     until(lambda: after()["leader"], "the vote is told to the last one, too")
-    assert after()["leader"]["name"] != leader
-    assert after()["term"] > term
+    successor, new_term = after()["leader"]["name"], after()["term"]
+    assert new_term > term
+    # After an ordinary election, the old leader would never have seen its successor.
+    assert f"follows {successor} in term {new_term}" in nodes.log(leader)
     assert "could not be handed over" not in nodes.log(leader)
     assert_other_nodes_serve(nodes, without=leader)

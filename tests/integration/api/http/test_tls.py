@@ -158,7 +158,9 @@ def test_stalled_handshakes_time_out_and_do_not_block_other_clients(secured, on_
             async with secured.connection(api.port) as (reader, writer):
                 writer.write(HEALTH)
                 assert (await read_raw(reader)).status == 200
-            await eventually(lambda: api.server.connection_count == 0)
+            await eventually(
+                lambda: api.server.connection_count == 0, within_s=9.0
+            )  # the defaults are 10 s
             for one in (*silent, *half):
                 one.close()
 
