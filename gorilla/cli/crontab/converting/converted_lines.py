@@ -20,6 +20,7 @@ from gorilla.cli.crontab.reading.shell_words import (
     ShellSyntaxError,
     SimpleCommand,
     Word,
+    ends_with_escape,
     parse_shell_line,
     quote_line,
 )
@@ -125,7 +126,7 @@ class ConvertedLine(NamedTuple):
 
     def write(self, work: str, *, start: int = 0, end: int | None = None) -> str:
         """Return the line with other work, of which only ``work[start:end]`` is under the lock."""
-        if self.frame is None or self.frame.runner == "--":
+        if self.frame is None or self.frame.runner == "--" or ends_with_escape(self.work.text):
             return ""
         if end is None:
             end = len(work)

@@ -13,6 +13,7 @@ from gorilla.cli.crontab.reading.shell_words import (
     ShellSyntaxError,
     SimpleCommand,
     Word,
+    ends_with_escape,
     has_substitution,
     parse_shell_line,
 )
@@ -213,9 +214,8 @@ def _needs_new_shell(invocation: Invocation, argument: str, work: str) -> bool:
         return True  # a wrapper or an assignment before gorilla applies to the whole work
     if not re.fullmatch(_LITERAL_PATTERN, argument) or work.startswith("-"):
         return True
-    last_backslashes = len(work) - len(work.rstrip("\\"))
-    if last_backslashes % 2 == 1:
-        return True  # it would escape what follows
+    if ends_with_escape(work):
+        return True
     return any(map(_changes_shell, invocation.before))
 
 

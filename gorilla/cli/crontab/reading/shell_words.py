@@ -196,8 +196,13 @@ def quote_line(text: str) -> str:
 def trim_end(text: str) -> str:
     """Remove the blanks at the end of shell text, except one that a backslash escapes."""
     trimmed = text.rstrip(" \t")
-    backslashes = len(trimmed) - len(trimmed.rstrip("\\"))
-    return text[: len(trimmed) + backslashes % 2]
+    return text[: len(trimmed) + 1] if ends_with_escape(trimmed) else trimmed
+
+
+def ends_with_escape(text: str) -> bool:
+    """Return whether the text ends with a backslash that would escape whatever is appended."""
+    backslashes = len(text) - len(text.rstrip("\\"))
+    return backslashes % 2 == 1
 
 
 def _scan_tokens(text: str, *, knows_bash: bool) -> Iterator[_Token]:

@@ -73,12 +73,15 @@ def observe(tmp_path):
     """Return a function that runs a command in a real shell, and returns all that it did."""
     programs, home = tmp_path / "bin", tmp_path / "home"
     programs.mkdir()
-    (home / "sub").mkdir(parents=True)
+    (home / "sub/sub").mkdir(parents=True)  # both an edit and its command may change into sub
     for name, text in {"a": JOB_PROGRAM, "gorilla": GORILLA_PROGRAM}.items():
         (programs / name).write_text(text)
         (programs / name).chmod(0o755)
 
     def run(command, cron=Cron.DEBIAN):
+        # As after a first run: a pattern then finds the log, whenever the log is opened.
+        for directory in ("", "sub", "sub/sub"):
+            (home / directory / "log").touch()
         text, given = read_command(command, cron)
         ended = subprocess.run(
             ["/bin/sh", "-c", text],
@@ -134,6 +137,15 @@ def test_an_edited_line_does_without_gorilla_what_it_did_under_the_lock(cron, ob
         assert "gorilla" not in plain
         assert observe(plain, cron) == observe(edited, cron), (edited, plain)
     assert compared > 10
+
+
+def test_a_command_that_ends_with_a_backslash_still_runs_under_the_lock(observe):
+    command = "[ $(date +\\%Y) -gt 7 ] && a \\\\%input"
+
+    converted = install(f"{NIGHTLY}{command}\n", Cron.DEBIAN).removeprefix(NIGHTLY)[:-1]
+
+    assert converted.startswith("gorilla cron ")
+    assert observe(converted) == observe(command)
 
 
 @pytest.mark.parametrize(
