@@ -24,8 +24,30 @@ JOBS = {
 PROBLEMS = {"missed": "broken", "failed": "broken", "overrun": "overrun", "offSchedule": "off"}
 
 
+class Standby:
+    """The periods in which web-1 has started each scheduled job."""
+
+    def __init__(self) -> None:
+        self.periods: dict[str, set[int]] = {job: {-1} for job in JOBS if JOBS[job]}
+
+    def note_start(self, job: str, period: int) -> None:
+        if job in self.periods:
+            self.periods[job].add(period)
+
+    def is_back_elsewhere(self, job: str) -> bool:
+        """Return whether another job has missed web-1 at the same time, and has it back."""
+        skipped = max(self.periods[job]) + 1
+        return any(skipped not in other and max(other) > skipped for other in self.periods.values())
+
+
 async def start_job(
-    api: JobApi, rng: random.Random, job: str, period: int, machine: int, mood: str
+    api: JobApi,
+    rng: random.Random,
+    job: str,
+    period: int,
+    machine: int,
+    mood: str,
+    standby: Standby,
 ):
     await asyncio.sleep(machine + rng.uniform(0, 0.9) + (mood == "late") * rng.uniform(30, 500))
     if mood == "dead" or (mood == "alone" and machine):
@@ -34,6 +56,8 @@ async def start_job(
         await api.send("PUT", f"jobs/{job}/pause", {"for": rng.randint(10, 2_000)})
     elif rng.random() < 0.1:
         await api.send("DELETE", f"jobs/{job}/pause")
+    if machine:
+        standby.note_start(job, period)
     is_killed = mood == "killed"
     grant = await api.start(
         job,
@@ -48,7 +72,7 @@ async def start_job(
         await api.finish(grant, f"exitCode={int(has_failed)}")
 
 
-async def run_cron(api: JobApi, rng: random.Random, moods: list[str]) -> None:
+async def run_cron(api: JobApi, rng: random.Random, moods: list[str], standby: Standby) -> None:
     current = dict.fromkeys(JOBS, "well")
     async with asyncio.TaskGroup() as starts:
         for period in range(PERIODS):
@@ -57,7 +81,8 @@ async def run_cron(api: JobApi, rng: random.Random, moods: list[str]) -> None:
                 lasts = rng.random() < (0.2 if current[job] == "paused" else 0.5)
                 current[job] = current[job] if lasts else rng.choice(moods)
                 for machine in range(2):
-                    starts.create_task(start_job(api, rng, job, period, machine, current[job]))
+                    start = start_job(api, rng, job, period, machine, current[job], standby)
+                    starts.create_task(start)
             await asyncio.sleep(PERIOD_S)
 
 
@@ -84,6 +109,7 @@ class Replay:
         self.problems: defaultdict[str, set[str]] = defaultdict(set)
         self.warned: set[str] = set()
         self.is_machine_missing = False
+        self.standby = Standby()
         self.told: Counter[tuple[str, str, str]] = Counter()
 
     def add_look(self, body, since_ms: int, jobs) -> None:
@@ -95,12 +121,16 @@ class Replay:
                 self._add_change(job, changes[name], since_ms)
             self._compare_problems(job, changes.get(name), body["untilMs"])
             if "lostStandby" in job and name not in self.warned:
-                assert name in changes or self.is_machine_missing, job
+                is_known = self.is_machine_missing or self.standby.is_back_elsewhere(name)
+                assert name in changes or is_known, job
         self.warned = {job["resource"] for job in jobs if "lostStandby" in job}
         self.is_machine_missing |= bool(self.warned)
         troubled = {name for name, problems in self.problems.items() if problems}
-        assert body["problems"] == len(troubled | self.warned)
-        assert body["warnings"] == len(self.warned - troubled)
+        assert body["problems"] == len(troubled) + body["warnings"]
+        # After a machine's return, its absence from other jobs doesn't count until it skips again.
+        only_warned = self.warned - troubled
+        tolerable = set(filter(self.standby.is_back_elsewhere, only_warned))
+        assert len(only_warned - tolerable) <= body["warnings"] <= len(only_warned)
 
     def _compare_problems(self, job, change, now_ms: int) -> None:
         """Check that each listed problem has been told, and that the last one ends with a word."""
@@ -131,7 +161,7 @@ class Replay:
             known.clear()
         elif kind == "lostStandby":
             assert "lostStandby" in job
-            assert name not in self.warned, change
+            assert name not in self.warned or self.standby.is_back_elsewhere(name), change
         else:
             assert not known & {"broken", "unstable"}, change
         fact = run.get("fencingToken") or run.get("label") or since_ms
@@ -146,7 +176,7 @@ async def replay_history(seed: int, moods: list[str]) -> Replay:
     )
     reader, replay = ChangeReader(api, JobApi(node)), Replay()
     api.set_time("2027-03-01 00:00")
-    cron = asyncio.ensure_future(run_cron(api, rng, moods))
+    cron = asyncio.ensure_future(run_cron(api, rng, moods, replay.standby))
     while not cron.done():
         since_ms = reader.since_ms or 0
         body = await reader.read()
