@@ -33,6 +33,7 @@ POLICIES = "/api/v1/policies"
 LIFTING = {"owner": "anna", "reason": "the run failed"}
 LATER_FORMAT = f"snapshot of format version {SNAPSHOT_VERSION}"
 SLOT = "slot-of-the-upgrade-test"
+TRANSIENT_REFUSALS = {"unreachable", "not_caught_up"}
 THIS = importlib.metadata.version("gorilla-lock")
 
 
@@ -384,6 +385,19 @@ def assert_still_held(nodes: Nodes, kept: dict) -> None:
     assert seen.body["id"] == kept["id"]
 
 
+def transfer_when_caught_up(nodes: Nodes, name: str) -> None:
+    """Make a node the leader; a new leader refuses that until it has heard from the node."""
+
+    def is_leader() -> bool:
+        if nodes.leader() == name:
+            return True
+        reply = call(nodes.url("n1"), "POST", "/api/v1/cluster/leader", {"to": name})
+        assert reply.status == 200 or reply.body.get("reason") in TRANSIENT_REFUSALS, reply
+        return reply.status == 200
+
+    until(is_leader, f"{name} leads", START_S_MAX)
+
+
 def finalise_when_connected(jobs: Gorilla, url: str) -> subprocess.CompletedProcess[str]:
     """Run ``cluster finalise``, and repeat it while the leader has no link to a member."""
     attempts = []
@@ -408,8 +422,7 @@ def assert_refuses_to_finalise(nodes: Nodes, jobs: Gorilla, level: int) -> None:
     else:
         cases += [("n3", first, behind), ("n3", third, "runs an older release than n1, n2")]
     for leader, url, obstacle in cases:
-        if nodes.leader() != leader:
-            assert call(first, "POST", "/api/v1/cluster/leader", {"to": leader}).status == 200
+        transfer_when_caught_up(nodes, leader)
         refused = finalise_when_connected(jobs, url)
         assert (refused.returncode, obstacle in refused.stderr) == (3, True), refused
 
