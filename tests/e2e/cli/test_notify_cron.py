@@ -11,7 +11,7 @@ from tests.support.machine.cron_daemon import CronMachine
 from tests.support.waiting import until
 
 # Long: repeats cases of test_job_notify.py and test_cron_daemons.py in real minutes.
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.starts_first]
 
 STEP_S_MAX = 420.0
 JOB_OPTIONS, DISCARD = "--timeout 20s --grace 50s", ">/dev/null 2>&1"
