@@ -14,6 +14,7 @@ from gorilla.cli.crontab.reading.shell_words import (
     SimpleCommand,
     Word,
     ends_with_escape,
+    escape_last_backslash,
     has_substitution,
     parse_shell_line,
 )
@@ -103,7 +104,7 @@ def remove_invocation(text: str, invocation: Invocation, line: CronLine) -> str:
         work = _write_shell_line(text, invocation, line.variables, before=before, after=after)
     else:
         first = invocation.command[0]
-        work = text[first.start : last.end]
+        work = escape_last_backslash(text[first.start : last.end])
         if first.text in _SHADOWED_PROGRAMS and not _list_wrappers(invocation):
             work = f"env {work}"
     return before + work + after

@@ -11,6 +11,7 @@ from gorilla.cli.crontab.reading.shell_words import (
     ShellSyntaxError,
     SimpleCommand,
     Word,
+    escape_last_backslash,
     parse_shell_line,
     quote_line,
 )
@@ -282,9 +283,9 @@ def _move_inside(text: str, parsed: ShellLine, found: Invocation) -> str:
     if found.command:
         job = text[start:end]
     elif re.search("[;&|]", inner[0].text):
-        job = f"({inner[0].text})"
+        job = f"({escape_last_backslash(inner[0].text)})"
     else:
-        job = inner[0].text
+        job = escape_last_backslash(inner[0].text)
     head = re.sub(r"[ \t]+(?:(?:--|-c|--command)[ \t]+)?$", "", text[:start])
     return f"{head} -c {quote_line(job + text[end : parsed.end])}{text[parsed.end :]}"
 

@@ -6,6 +6,7 @@ from difflib import get_close_matches
 from typing import Final
 
 from gorilla.cli.crontab.reading.lines import Cron, CronLine, Crontab
+from gorilla.cli.crontab.reading.shell_words import ends_with_escape, escape_last_backslash
 
 LOCAL_MARK: Final = "# gorilla: local"
 ACCEPT_MARK: Final = "# gorilla: accept"
@@ -34,6 +35,9 @@ def append_mark(line: CronLine, mark: str, cron: Cron | None) -> str:
     """Return the whole line with the mark as its comment, which precedes the command's input."""
     if cron is not None and not cron.has_input:
         return f"{line.head}{line.command} {mark}"
+    if ends_with_escape(text := line.shell_text(cron or Cron.DEBIAN)):
+        whole = line.with_shell_text(escape_last_backslash(text), cron or Cron.DEBIAN)
+        line = line._replace(command=whole.removeprefix(line.head))
     command, rest = line.split_command()
     return f"{line.head}{command} {mark}{rest}"
 

@@ -205,6 +205,11 @@ def ends_with_escape(text: str) -> bool:
     return backslashes % 2 == 1
 
 
+def escape_last_backslash(text: str) -> str:
+    """Return shell text that means the same, and still does when something is appended."""
+    return f"{text}\\" if ends_with_escape(text) else text
+
+
 def _scan_tokens(text: str, *, knows_bash: bool) -> Iterator[_Token]:
     """Yield each word, redirection and operator before the comment."""
     symbol = re.compile(

@@ -7,7 +7,9 @@ import subprocess
 import pytest
 
 from gorilla.cli.crontab.converting.conversion import Decisions, convert_crontab
+from gorilla.cli.crontab.reading.invocations import find_invocations
 from gorilla.cli.crontab.reading.lines import Cron, parse_crontab
+from gorilla.cli.crontab.reading.marks import LOCAL_MARK, append_mark
 from gorilla.cli.crontab.uninstalling.draft import PlainDraft
 from tests.support.cli.cron_model import read_command
 from tests.support.selection import sized
@@ -146,6 +148,25 @@ def test_a_command_that_ends_with_a_backslash_still_runs_under_the_lock(observe)
 
     assert converted.startswith("gorilla cron ")
     assert observe(converted) == observe(command)
+
+
+def test_a_last_backslash_escapes_neither_an_appended_log_nor_a_mark(observe):
+    logged, command = r"gorilla cron x --log log -- a \\%input", r"a \\%input"
+
+    marked = append_mark(parse(f"{NIGHTLY}{command}\n").jobs[0], LOCAL_MARK, Cron.DEBIAN)
+
+    assert observe(unwrap(logged)) == observe(logged)
+    assert observe(marked.removeprefix(NIGHTLY)) == observe(command)
+
+
+@pytest.mark.parametrize("command", [r"-c 'a \'; a 2", r"-c 'a 1; a \' && a 2"])
+def test_a_last_backslash_does_not_escape_what_a_correction_moves_under_the_lock(command, observe):
+    line = parse(f"{NIGHTLY}gorilla cron x {command}\n").jobs[0]
+
+    [invocation] = find_invocations(line)
+
+    corrected = invocation.corrected.removeprefix(NIGHTLY)
+    assert observe(corrected) == observe(line.command)
 
 
 @pytest.mark.parametrize(
