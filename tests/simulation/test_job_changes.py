@@ -3,6 +3,7 @@
 import asyncio
 import random
 from collections import Counter, defaultdict
+from datetime import UTC, datetime
 
 import pytest
 
@@ -13,6 +14,8 @@ from tests.support.service.node import Node, on_virtual_time
 
 PERIOD_S = 600
 PERIODS = 36
+START = datetime(2027, 3, 1, tzinfo=UTC)
+START_MS = int(START.timestamp()) * 1_000
 MOODS = ["well"] * 6 + ["fails", "fails once", "dead", "late", "slow", "killed", "paused"]
 MOODS += ["alone"] * 3
 JOBS = {
@@ -34,10 +37,24 @@ class Standby:
         if job in self.periods:
             self.periods[job].add(period)
 
-    def is_back_elsewhere(self, job: str) -> bool:
-        """Return whether another job has missed web-1 at the same time, and has it back."""
+    def list_returns(self, job: str) -> list[int]:
+        """Return when web-1 came back to the other jobs that missed it at the same time."""
         skipped = max(self.periods[job]) + 1
-        return any(skipped not in other and max(other) > skipped for other in self.periods.values())
+        return [
+            min(period for period in periods if period > skipped)
+            for periods in self.periods.values()
+            if skipped not in periods and max(periods) > skipped
+        ]
+
+    def may_be_tolerated(self, job, now_ms: int) -> bool:
+        """Return whether web-1 is back elsewhere, and has skipped no run of this job since."""
+        returns = self.list_returns(job["resource"])
+        if not returns:
+            return False
+        back_ms = START_MS + max(returns) * PERIOD_S * 1_000
+        overdue_ms = now_ms - job["schedules"][0]["grace"] * 1_000
+        successes = [run for run in job["runs"] if run["outcome"] == "succeeded"]
+        return not any(back_ms < run["dueAtMs"] < overdue_ms for run in successes)
 
 
 async def start_job(
@@ -110,6 +127,7 @@ class Replay:
         self.warned: set[str] = set()
         self.is_machine_missing = False
         self.standby = Standby()
+        self.renewals: set[tuple[str, int]] = set()
         self.told: Counter[tuple[str, str, str]] = Counter()
 
     def add_look(self, body, since_ms: int, jobs) -> None:
@@ -121,15 +139,18 @@ class Replay:
                 self._add_change(job, changes[name], since_ms)
             self._compare_problems(job, changes.get(name), body["untilMs"])
             if "lostStandby" in job and name not in self.warned:
-                is_known = self.is_machine_missing or self.standby.is_back_elsewhere(name)
+                is_known = self.is_machine_missing or self.standby.list_returns(name)
                 assert name in changes or is_known, job
         self.warned = {job["resource"] for job in jobs if "lostStandby" in job}
         self.is_machine_missing |= bool(self.warned)
         troubled = {name for name, problems in self.problems.items() if problems}
         assert body["problems"] == len(troubled) + body["warnings"]
-        # After a machine's return, its absence from other jobs doesn't count until it skips again.
         only_warned = self.warned - troubled
-        tolerable = set(filter(self.standby.is_back_elsewhere, only_warned))
+        tolerable = {
+            job["resource"]
+            for job in jobs
+            if "lostStandby" in job and self.standby.may_be_tolerated(job, body["untilMs"])
+        }
         assert len(only_warned - tolerable) <= body["warnings"] <= len(only_warned)
 
     def _compare_problems(self, job, change, now_ms: int) -> None:
@@ -161,7 +182,11 @@ class Replay:
             known.clear()
         elif kind == "lostStandby":
             assert "lostStandby" in job
-            assert name not in self.warned or self.standby.is_back_elsewhere(name), change
+            if name in self.warned:
+                # The warning is renewed at most once after each return.
+                returns = {(name, period) for period in self.standby.list_returns(name)}
+                assert returns - self.renewals, change
+                self.renewals.add(min(returns - self.renewals))
         else:
             assert not known & {"broken", "unstable"}, change
         fact = run.get("fencingToken") or run.get("label") or since_ms
@@ -175,7 +200,7 @@ async def replay_history(seed: int, moods: list[str]) -> Replay:
         node.locks, node.reads, node.event_log, node.loop, node.concerns
     )
     reader, replay = ChangeReader(api, JobApi(node)), Replay()
-    api.set_time("2027-03-01 00:00")
+    api.set_time(f"{START:%Y-%m-%d %H:%M}")
     cron = asyncio.ensure_future(run_cron(api, rng, moods, replay.standby))
     while not cron.done():
         since_ms = reader.since_ms or 0
