@@ -27,8 +27,9 @@ LOGS = ["", "", " >> log 2>&1", ">>./log 2>&1", ' >> "$HOME/log" 2>&1', " >/dev/
 ENDINGS = ["", "", "", " # it's", "  # 5% off", "%input"]
 
 JOB_PROGRAM = """#!/bin/sh
-printf '[%s]' "$@" "${PWD##*/}" "${y-}"; cat; echo; echo error >&2
+echo error >&2; printf '[%s]' "$@" "${PWD##*/}" "${y-}"; cat; echo
 """
+"""The error comes first, because SIGPIPE may end the job once it writes to a pipe."""
 GORILLA_PROGRAM = """#!/bin/sh
 shift 2
 while :; do case $1 in
