@@ -121,6 +121,8 @@ class Round:
             await self._inject_fault()
             await self._until_ready()
             await asyncio.sleep(SETTLED_S)
+            if victim := self.nemesis.expected.ready_again:
+                await self.watch.until_ready_again(victim, self.nemesis.healed_at)
             until = time.monotonic() - SETTLED_S / 2
         verdict.business = measured.measure_load()
         verdict.is_overloaded = verdict.business.is_overload(self.nemesis.foreign_max)

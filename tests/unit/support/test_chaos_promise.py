@@ -1,5 +1,8 @@
 """The fault tests judge the holders' promise, and how the nodes react to a slow node."""
 
+import asyncio
+import time
+
 import pytest
 
 from tests.support.chaos.catalogue import ALL, FULL_OR_LIMPING, chosen
@@ -9,11 +12,13 @@ from tests.support.chaos.readiness import (
     FOLLOWER,
     FULL,
     LEADER,
+    READY_AGAIN_S_MAX,
     SILENT,
     STEPPED_ASIDE,
     Expected,
     Probe,
     Reaction,
+    ReadinessWatch,
 )
 from tests.support.chaos.report import Report
 from tests.support.chaos.round import Verdict
@@ -128,3 +133,28 @@ def test_any_change_is_harm_when_all_nodes_are_equally_slow():
 def test_faults_of_full_or_limping_nodes_outlast_the_holders_timeout():
     assert chosen("full or limping", 3) == list(FULL_OR_LIMPING)
     assert all(kind in ALL and kind.hold_s > TIMEOUT_S for kind in FULL_OR_LIMPING)
+
+
+async def test_a_node_that_steps_aside_again_is_watched_until_it_is_ready(monkeypatch):
+    watch = ReadinessWatch({})
+    watch.probes = [Probe(0, "n2", FOLLOWER), Probe(1, "n2", STEPPED_ASIDE), Probe(1, "n1", LEADER)]
+    coming = [STEPPED_ASIDE, SILENT, FOLLOWER, STEPPED_ASIDE]
+
+    async def probe(_interval_s):
+        watch.probes.append(Probe(2, "n2", coming.pop(0)))
+
+    monkeypatch.setattr(asyncio, "sleep", probe)
+    await watch.until_ready_again("n2", healed_at=time.monotonic())
+
+    assert coming == [STEPPED_ASIDE]
+
+
+async def test_a_node_that_stays_aside_is_watched_only_until_its_bound():
+    watch = ReadinessWatch({})
+    watch.probes = [Probe(0, "n2", STEPPED_ASIDE)]
+    healed_at = time.monotonic() - READY_AGAIN_S_MAX
+
+    await asyncio.wait_for(watch.until_ready_again("n2", healed_at), timeout=20)
+
+    reaction = Reaction(watch.probes, 0, healed_at)
+    assert reaction.measure(Expected(ready_again="n2")) == {"ready again": None}
