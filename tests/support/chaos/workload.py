@@ -40,7 +40,8 @@ REFUSALS = {
 NOT_NOW = {"wait_timeout", "wait_replaced"}
 UNINFORMATIVE_RESULTS = {Result.UNKNOWN, Result.DEFINITE}
 VISITOR_EVERY_S = 0.2
-"""Interval of one-off requests to each node, since the regular clients may all be blocked."""
+"""Interval of one-off requests to the balancer and to each node. The regular clients may all be
+waiting, and a time in which nobody asks is no gap in service."""
 
 
 class Workload:
@@ -80,7 +81,6 @@ class Workload:
         self._tasks += [
             asyncio.create_task(self._send_visitors(place, random.Random(f"{self._seed}-{place}")))
             for place in self._places
-            if place != BALANCED
         ]
         return self
 
