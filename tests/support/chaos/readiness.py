@@ -52,17 +52,11 @@ class ReadinessWatch:
         await asyncio.wait(self._tasks)
         await self._session.close()
 
-    async def until_ready_again(self, name: str, healed_at: float) -> None:
-        """Wait until the node's last probe is ready, or until its time for that has run out.
-
-        A follower that has reconnected is ready until it knows that the majority is faster, and
-        then steps aside again. The watch must not end there.
-        """
-        while time.monotonic() < healed_at + READY_AGAIN_S_MAX:
-            states = {probe.node: probe.state for probe in self.probes}
-            if states.get(name) in READY:
-                return
-            await asyncio.sleep(PROBE_INTERVAL_S)
+    def has_stayed_ready(self, name: str, for_s: float) -> bool:
+        """Whether the node's latest probes have all found it ready, for at least ``for_s``."""
+        own = [probe for probe in self.probes if probe.node == name]
+        ready_at = _time_until_lasting(own, lambda probe: probe.state in READY, since=0)
+        return ready_at is not None and own[-1].at - ready_at >= for_s
 
     async def _watch_node(self, name: str) -> None:
         while True:

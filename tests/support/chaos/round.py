@@ -11,10 +11,10 @@ from tests.support.chaos.environment import Environment, NoLeaderError
 from tests.support.chaos.holders import Holders
 from tests.support.chaos.judge import fencing_range, judge
 from tests.support.chaos.machine import MachineLoad
-from tests.support.chaos.nemesis import Nemesis
+from tests.support.chaos.nemesis import Nemesis, comes_true
 from tests.support.chaos.queue_judge import figures, grants, judge_queues
 from tests.support.chaos.queueing import QueueingClients
-from tests.support.chaos.readiness import Reaction, ReadinessWatch
+from tests.support.chaos.readiness import READY_AGAIN_S_MAX, Reaction, ReadinessWatch
 from tests.support.chaos.workload import BALANCED, CALL_S_MAX, Workload
 from tests.support.cluster.real_cluster import call, until_states_equal
 
@@ -122,7 +122,13 @@ class Round:
             await self._until_ready()
             await asyncio.sleep(SETTLED_S)
             if victim := self.nemesis.expected.ready_again:
-                await self.watch.until_ready_again(victim, self.nemesis.healed_at)
+                # A follower that has reconnected is ready until it knows that the majority is
+                # faster, and then steps aside again. The watch must not end there.
+                deadline = self.nemesis.healed_at + READY_AGAIN_S_MAX + SETTLED_S
+                await comes_true(
+                    lambda: self.watch.has_stayed_ready(victim, SETTLED_S),
+                    within_s=deadline - time.monotonic(),
+                )
             until = time.monotonic() - SETTLED_S / 2
         verdict.business = measured.measure_load()
         verdict.is_overloaded = verdict.business.is_overload(self.nemesis.foreign_max)

@@ -1,8 +1,5 @@
 """The fault tests judge the holders' promise, and how the nodes react to a slow node."""
 
-import asyncio
-import time
-
 import pytest
 
 from tests.support.chaos.catalogue import ALL, FULL_OR_LIMPING, chosen
@@ -12,7 +9,6 @@ from tests.support.chaos.readiness import (
     FOLLOWER,
     FULL,
     LEADER,
-    READY_AGAIN_S_MAX,
     SILENT,
     STEPPED_ASIDE,
     Expected,
@@ -135,26 +131,13 @@ def test_faults_of_full_or_limping_nodes_outlast_the_holders_timeout():
     assert all(kind in ALL and kind.hold_s > TIMEOUT_S for kind in FULL_OR_LIMPING)
 
 
-async def test_a_node_that_steps_aside_again_is_watched_until_it_is_ready(monkeypatch):
+def test_a_node_has_stayed_ready_only_if_it_did_not_step_aside_in_between():
     watch = ReadinessWatch({})
-    watch.probes = [Probe(0, "n2", FOLLOWER), Probe(1, "n2", STEPPED_ASIDE), Probe(1, "n1", LEADER)]
-    coming = [STEPPED_ASIDE, SILENT, FOLLOWER, STEPPED_ASIDE]
+    watch.probes = [Probe(0, "n1", LEADER), Probe(0, "n2", FOLLOWER), Probe(1, "n2", STEPPED_ASIDE)]
+    watch.probes += [Probe(2, "n1", LEADER), Probe(2, "n2", FOLLOWER)]
 
-    async def probe(_interval_s):
-        watch.probes.append(Probe(2, "n2", coming.pop(0)))
+    assert [watch.has_stayed_ready(name, 1) for name in ("n1", "n2", "n3")] == [True, False, False]
 
-    monkeypatch.setattr(asyncio, "sleep", probe)
-    await watch.until_ready_again("n2", healed_at=time.monotonic())
+    watch.probes.append(Probe(3, "n2", FOLLOWER))
 
-    assert coming == [STEPPED_ASIDE]
-
-
-async def test_a_node_that_stays_aside_is_watched_only_until_its_bound():
-    watch = ReadinessWatch({})
-    watch.probes = [Probe(0, "n2", STEPPED_ASIDE)]
-    healed_at = time.monotonic() - READY_AGAIN_S_MAX
-
-    await asyncio.wait_for(watch.until_ready_again("n2", healed_at), timeout=20)
-
-    reaction = Reaction(watch.probes, 0, healed_at)
-    assert reaction.measure(Expected(ready_again="n2")) == {"ready again": None}
+    assert watch.has_stayed_ready("n2", 1)
