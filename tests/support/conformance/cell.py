@@ -772,6 +772,8 @@ class Cell(Play):
                 status, job = await call("GET", path_of(resource, "jobs"))
                 if status == 200:
                     history.jobs[resource] = job["state"]
+                    if job["overrun"]:
+                        history.overruns.add(resource)
                 elif status != 404:
                     raise UndecidedError(f"the job could not be read: {job.get('detail')}")
         history.holders_read = (began, time.monotonic())

@@ -214,6 +214,8 @@ class History:
     labels_done: set[str] = field(default_factory=set)
     jobs: dict[str, str] = field(default_factory=dict)
     """The state of each lock that is a job."""
+    overruns: set[str] = field(default_factory=set)
+    """The jobs that have the flag overrun."""
     checkpoint: Any = None
 
     def exchanges_of(self, block: Block) -> list[Exchange]:

@@ -126,11 +126,23 @@ def _job_ok_only_after_success(history: History) -> Iterator[str]:
         block.wanted[0]
         for block in _scheduled(history)
         if _has_worked(block) and not _loss(history, block)
-        if (block.due_at or 0) + block.schedule.interval_s + block.schedule.grace_s > now
+        if _covered_until(history, block) + block.schedule.interval_s + block.schedule.grace_s > now
     }
     for resource, state in history.jobs.items():
         if state == "ok" and resource not in up_to_date:
             yield f"the job {resource} is ok, but no work succeeded for its latest due time"
+
+
+def _covered_until(history: History, block: Block) -> float:
+    """Return the Unix time up to which a success accounts for the job's due times.
+
+    The due times that a slow success delayed are reported as an overrun, not as missed.
+    """
+    ended = block.ended or history.holders_read[0]
+    may_be_slow = ended - block.began >= block.schedule.interval_s
+    if may_be_slow and block.wanted[0] in history.overruns:
+        return history.unix_offset + ended
+    return block.due_at or 0
 
 
 def _checkpoint_stays(history: History) -> Iterator[str]:

@@ -18,6 +18,9 @@ DAILY = Schedule(DAY_S, some_due_time=-7200)
 ON_TIME = replace(WORKED, label="today", schedule=DAILY, due_at=-7200)
 CATCH_UP = replace(ON_TIME, label="yesterday", started_at=-8000, due_at=-7200 - DAY_S)
 OK = {"labels_done": {"today"}, "jobs": {"a": "ok"}}
+OK_SINCE_YESTERDAY = {"labels_done": {"yesterday"}, "jobs": {"a": "ok"}}
+SLOW = replace(ON_TIME, schedule=Schedule(3, some_due_time=0), due_at=0)
+OVERRUN = {"overruns": {"a"}, "holders_read": (10, 11)}
 SUPERSEDED = {"code": "request_superseded"}
 UNRELEASED = "a could not be released (no response)"
 
@@ -78,6 +81,7 @@ GOOD = {
     "a job that is ok after a success": history(ON_TIME, facts=OK),
     "a start a little early": history(ON_TIME, started_at=-7229, facts=OK),
     "a catch-up": history(CATCH_UP, facts={"labels_done": {"yesterday"}, "jobs": {"a": "missed"}}),
+    "a due time that an overrun delayed": history(SLOW, facts=OK | OVERRUN),
     "a checkpoint of this due time": after_a_save(ON_TIME, is_current=True),
     "a checkpoint of an earlier due time": after_a_save(CATCH_UP, is_current=False),
     "an open label with a warning": history(label="x", facts={"warnings": ["may run again"]}),
@@ -126,8 +130,11 @@ BAD = [
     ("4 label", history(ON_TIME, due_at=None, facts={"labels_done": {"today"}})),
     ("4 label", history(ON_TIME, started_at=-7231, facts=OK)),
     ("4 label", history(ON_TIME, due_at=DAY_S - 7200, facts=OK)),
-    ("4 label", history(CATCH_UP, facts=OK | {"labels_done": {"yesterday"}})),
     ("4 label", history(ON_TIME, facts=OK | {"jobs": {"a": "ok", "b": "ok"}})),
+    ("4 label", history(CATCH_UP, facts=OK_SINCE_YESTERDAY)),
+    ("4 label", history(CATCH_UP, facts=OK_SINCE_YESTERDAY | OVERRUN)),
+    ("4 label", history(SLOW, facts=OK | OVERRUN | {"overruns": set()})),
+    ("4 label", history(SLOW, facts=OK | OVERRUN | {"holders_read": (14, 15)})),
     ("4 label", history(ON_TIME, has_failed=True, error="WorkError", facts={"jobs": {"a": "ok"}})),
     (
         "4 label",
