@@ -153,6 +153,17 @@ class Proxy:
         """Let a swallowed request reach the node, long after its client has given it up."""
         _record_response(calls, await send(self._port, self.swallowed.pop(calls)))
 
+    async def record_arrived_requests(self) -> None:
+        """Catch up with the clients, for which a busy event loop may need seconds.
+
+        Connections are served in order, so an empty one that has been closed again is the proof.
+        """
+        for listener in self._servers:
+            reader, writer = await asyncio.open_connection(*listener.sockets[0].getsockname())
+            with contextlib.closing(writer):
+                writer.write_eof()
+                await reader.read()
+
     async def close(self) -> None:
         for listener in self._servers or [self._socket]:
             listener.close()

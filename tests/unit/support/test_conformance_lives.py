@@ -1,6 +1,7 @@
 """The oracle of the random lives tells their blocks apart, and the seeds draw everything."""
 
 import json
+import socket
 from dataclasses import replace
 from random import Random
 
@@ -10,7 +11,7 @@ from tests.support.conformance.history import Call, Exchange, Grant
 from tests.support.conformance.lives import oracle, styles
 from tests.support.conformance.lives.history import LifeBlock, LifeHistory
 from tests.support.conformance.lives.life import Life
-from tests.support.conformance.proxy import Fault, Message, read_calls
+from tests.support.conformance.proxy import HOSTS, Fault, Message, Proxy, read_calls
 
 NAMED, SHARED = {"owner": "worker"}, {"mode": "shared"}
 SAVE = Call("save", 3, 7, ended=4)
@@ -192,3 +193,19 @@ def test_every_public_method_of_a_life_is_a_step_that_seeds_draw():
     steps = {step for style in drawn for step, weight in style.weights.items() if weight}
 
     assert steps == {name for name in vars(Life) if not name.startswith("_")} - {"play"}
+
+
+@pytest.mark.parametrize("host", HOSTS)
+async def test_the_proxy_records_a_request_that_arrived_while_its_loop_was_busy(host):
+    exchanges = []
+    proxy = Proxy(0, 0, exchanges, lambda: None)
+    proxy.faults = [Fault("swallow request")]
+    await proxy.listen()
+    await proxy.listen_at_second_host()
+    with socket.create_connection((host, proxy.port)) as client:
+        client.sendall(b"POST /api/v1/locks/a HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}")
+
+    await proxy.record_arrived_requests()
+    await proxy.close()
+
+    assert [one.phase for one in exchanges] == ["acquire"]

@@ -128,7 +128,10 @@ class Life(Play):
             await self._wind_down()
         finally:
             measuring.cancel()
-            await self._proxy.close()
+            try:
+                await asyncio.wait_for(self._proxy.record_arrived_requests(), STEP_S_MAX)
+            finally:
+                await self._proxy.close()
 
     async def _measure_delays(self) -> None:
         while True:
