@@ -11,7 +11,8 @@ from tests.support.chaos.readiness import Expected
 
 LEADER_S_MAX = 3.0
 FOLLOWER_GAP_S_MAX = 0.5
-RESTART_S_MAX = 5.0
+RESTART_S_MAX = 10.0
+"""Finds a restart that is stuck. A healthy one takes up to 6 s on a slow processor."""
 STARTS_PER_PROCESSOR = 1.5
 """The load for which ``RESTART_S_MAX`` holds: three nodes that start on two processors."""
 

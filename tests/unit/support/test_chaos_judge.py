@@ -252,8 +252,8 @@ def test_a_run_without_any_successful_request_violates_the_recovery_time_bound()
 
 
 def test_the_restart_bound_grows_only_beyond_three_nodes_on_two_processors():
-    assert restart_bound_s(nodes=3, processors=2) == restart_bound_s(nodes=5, processors=8) == 5
-    assert restart_bound_s(nodes=6, processors=2) == 10
+    assert restart_bound_s(nodes=3, processors=2) == restart_bound_s(nodes=5, processors=8) == 10
+    assert restart_bound_s(nodes=6, processors=2) == 20
 
 
 def test_time_bounds_are_not_checked_for_a_fault_that_was_not_injected():
