@@ -13,6 +13,7 @@ import pytest
 
 from gorilla.config.sections import ConsensusSection, JournalSection
 from gorilla.consensus.pace import handovers
+from gorilla.consensus.pace.lag import ASIDE_S_MIN
 from tests.support.selection import long, sized
 from tests.support.sim.patching import replaced
 from tests.support.sim.planted import pace as planted
@@ -118,6 +119,27 @@ def test_a_lagging_follower_refuses_acquires_and_moves_its_waiters_but_serves_ho
         assert cluster.unready == {follower: (LAG_CHECK,)}
         assert (first_wait.done(), second_wait.done()) == (True, False), "the place was not kept"
         assert first_wait.result()[0] == 200
+
+
+def test_a_lagging_follower_refuses_acquires_while_it_receives_a_snapshot_over_a_new_link():
+    compacting = JournalSection(compact_entries=100, retain_entries=10)
+    with busy_cluster(journal=compacting) as (cluster, _):
+        follower = cluster.followers[0]
+        journal, leader = cluster.engine(follower).journal, cluster.engine(cluster.leader)
+        limp(cluster, [follower], "in", 0.05)
+        assert cluster.wait(10, lambda: ever_lagging(cluster))
+        assert cluster.wait(30, lambda: leader.journal.first_index > journal.last_index + 100)
+
+        leader._wire.reset(cluster.engine(follower).me.id)
+        cluster.wait(ASIDE_S_MIN + 3)
+
+        assert list(cluster.unready) == [follower]
+        assert {"caught_up", LAG_CHECK} <= set(cluster.unready[follower])
+        newcomer = connect(cluster, "newcomer", follower)
+        status, refusal = cluster.result(cluster.outside, newcomer.acquire("window"))
+        assert (status, refusal["code"]) == (503, "draining")
+        cluster.repair(follower)
+        assert cluster.wait(10, lambda: cluster.is_healthy), "the follower stays unready"
 
 
 def test_a_follower_whose_links_all_delay_their_messages_steps_aside():

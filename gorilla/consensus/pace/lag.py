@@ -103,6 +103,11 @@ class LagJudge:
         """Return whether the verdict may soon depend on the lags of the other followers."""
         return lag_s > NOTABLE_LAG_S or now_s < self._aside_until_s
 
+    def prolong_absence(self, now_s: float) -> None:
+        """Keep a follower that is aside from returning merely because time passes."""
+        if self.is_lagging:
+            self._aside_until_s = now_s + ASIDE_S_MIN
+
     def judge(self, now_s: float, lag_s: float, majority_lag_s: float) -> None:
         """Take a sample of this node's lag, and update :attr:`is_lagging`."""
         self._samples.add(now_s, lag_s)

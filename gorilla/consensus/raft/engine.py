@@ -204,6 +204,7 @@ class Engine:
             heartbeat_s=settings.heartbeat_s,
             send=send,
             reset_link=self._wire.reset,
+            is_caught_up=lambda: self._following.caught_up,
         )
         self._inbox = Inbox(
             self._core,

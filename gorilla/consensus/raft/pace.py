@@ -84,10 +84,12 @@ class PaceMonitor:
         heartbeat_s: float,
         send: SendMessage,
         reset_link: Callable[[str], None],
+        is_caught_up: Callable[[], bool],
     ) -> None:
         self._core, self._clock, self._journal = core, clock, journal
         self._voters, self._links, self._leading = voters, links, leading
         self._send, self._reset_link = send, reset_link
+        self._is_caught_up = is_caught_up
         self._heartbeat_s = heartbeat_s
         self.due_s = -math.inf
         self.outgoing: dict[str, object] = {}
@@ -177,6 +179,9 @@ class PaceMonitor:
         self.due_s = now_s + SAMPLE_INTERVAL_S
         self._sample_syncs(now_s)
         lag_s = 0.0 if self._core.leads else self._measure_lag()
+        if lag_s is None and not self._is_caught_up():
+            # No stamp returns while a snapshot arrives, so an unknown lag may be a long one.
+            self._judge.prolong_absence(now_s)
         self._judge.judge(now_s, lag_s or 0.0, self._find_majority_lag_s())
         slowness = None
         if self._core.leads:

@@ -110,6 +110,21 @@ def test_a_follower_returns_at_once_when_the_majority_is_no_longer_fast(majority
     assert not judge_for(judge, 2.25, 2.25, 3.0, majority_lag_s)
 
 
+@pytest.mark.parametrize(
+    ("earlier_lag_s", "majority_lag_s", "is_aside"),
+    [(3.0, 0.0, True), (0.0, 0.0, False), (3.0, math.inf, False)],
+)
+def test_an_absence_is_prolonged_only_if_it_has_begun_and_the_majority_is_fast(
+    earlier_lag_s, majority_lag_s, is_aside
+):
+    judge = LagJudge()
+    judge_for(judge, 0, 2, earlier_lag_s, 0.0)
+    for now_s in sample_times(2.25, 20):
+        judge.prolong_absence(now_s)
+        judge.judge(now_s, 0.0, majority_lag_s)
+    assert judge.is_lagging is is_aside
+
+
 def test_a_follower_stays_aside_while_the_majority_is_twice_as_fast():
     judge = LagJudge()
     judge_for(judge, 0, 2, 5.0, 0.0)
