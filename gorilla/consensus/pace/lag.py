@@ -17,7 +17,7 @@ NOTABLE_LAG_S: Final = 0.5
 most followers lag, a request waits for up to three of the leader's messages, at every node."""
 
 ASIDE_S_MIN: Final = 5.0
-"""How long a follower stays aside after it has last lagged (seconds). Without its clients, an
+"""How long a follower stays aside after it has caught up (seconds). Without its clients, an
 overloaded node catches up at once."""
 
 QUERY_CYCLE_S: Final = 2 * SAMPLE_INTERVAL_S

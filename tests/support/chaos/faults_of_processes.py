@@ -19,6 +19,7 @@ from tests.support.chaos.nemesis import (
 )
 
 STOPPED_S_MAX = 2.0
+RESUME_S_MAX = 5.0
 
 
 def read_process_state(pid: int) -> str:
@@ -172,7 +173,7 @@ class PauseFollower(Pause):
 class PauseMajority(Pause):
     name = "pause majority"
     spares_majority = False
-    first_s_max = RESTART_S_MAX
+    first_s_max = RESUME_S_MAX
     counts_from_heal = True
 
     @override
@@ -185,7 +186,7 @@ class PauseAll(Pause):
 
     name = "pause all"
     spares_majority = False
-    first_s_max = RESTART_S_MAX
+    first_s_max = RESUME_S_MAX
     counts_from_heal = True
     hold_s = 1.2
 
