@@ -34,8 +34,10 @@ CI_CLIENTS := $(addprefix tests/e2e/,conformance cli client go javascript) \
 CI_UNIT := tests/test_tidy.py tests/unit
 SLOW_LONG := $(PYTEST) --long -n $(shell expr $(PROCESSORS) + 2) --dist loadfile \
 	--no-loadscope-reorder
-SLOW_PARTS := test-integration-long test-clients-long test-operations-long test-other-e2e-long
-CLIENT_TESTS := $(addprefix tests/e2e/,conformance cli client javascript)
+SLOW_PARTS := test-integration-long test-conformance-long test-clients-long test-operations-long \
+	test-other-e2e-long
+CONFORMANCE_TESTS := tests/e2e/conformance
+CLIENT_TESTS := $(addprefix tests/e2e/,cli client javascript)
 OPERATION_TESTS := $(addprefix tests/e2e/,deploy faults operations releases)
 LONG_SIZES := SEEDS=$(or $(SEEDS),4) INPUTS=$(or $(INPUTS),100000) MINUTES=$(or $(MINUTES),2) \
 	ROUNDS=$(or $(ROUNDS),10) SECONDS=$(or $(SECONDS),30) CYCLES=$(or $(CYCLES),2000)
@@ -222,17 +224,20 @@ test-new-seeds: programs ## Search for bugs: the random parts of ci-long, with i
 test-new-examples: programs ## Part of test-new-seeds: Hypothesis, Schemathesis and pytest's fault tests; TESTS=tests/unit/wire: only these
 	GORILLA_TEST_SEED=$(SEARCH_SEED) $(SLOW_LONG) $(or $(TESTS),$$($(SEEDED_TESTS) | sort))
 
-# Parts of ci-long. test-slow-long is the same as the four after it.
+# Parts of ci-long.
 .PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-lives-long
 .PHONY: test-chaos-five test-chaos-mixed test-chaos-limping
 test-fast-long: deps
 	GORILLA_TEST_YEARS=$(or $(SEEDS),4) $(PYTEST) --long $(FAST_TESTS)
 
-test-slow-long: programs
-	$(SLOW_LONG) tests/e2e tests/integration
+test-slow-long: $(SLOW_PARTS)
 
 test-integration-long: programs
 	$(SLOW_LONG) tests/integration
+
+# Each of these files plays dozens of clients at once, so two of them would starve each other.
+test-conformance-long: programs
+	$(PYTEST) --long $(CONFORMANCE_TESTS)
 
 test-clients-long: programs
 	$(SLOW_LONG) $(CLIENT_TESTS)
@@ -241,7 +246,7 @@ test-operations-long: programs
 	$(SLOW_LONG) $(OPERATION_TESTS)
 
 test-other-e2e-long: programs
-	$(SLOW_LONG) tests/e2e $(addprefix --ignore=,$(CLIENT_TESTS) $(OPERATION_TESTS))
+	$(SLOW_LONG) tests/e2e $(addprefix --ignore=,$(CONFORMANCE_TESTS) $(CLIENT_TESTS) $(OPERATION_TESTS))
 
 test-chaos-five:
 	@$(MAKE) test-chaos NODES=5 REPORT=chaos-report/five
