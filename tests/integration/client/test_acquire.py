@@ -3,8 +3,8 @@
 import asyncio
 import gc
 import logging
+import time
 import warnings
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -18,66 +18,68 @@ from gorilla.client.outer_holds import (
 )
 from tests.support.api.direct import request_json
 from tests.support.api.server import RunningApi, running_api
-from tests.support.selection import sized
+from tests.support.waiting import eventually
 
-LEASE_S = sized(0.6, 2.0)  # in a long run, heavy tests compete for the processors
-
-
-def holders(api: RunningApi) -> int:
-    return len(api.node.replica.table.holders("db"))
+LEASE_S = 5.0  # long enough to be extended on a machine that stalls
+PAST_THE_LEASE_S = LEASE_S + 1
 
 
-def locks(client: Any) -> list[Any]:
-    """Return a lock of each kind on one name."""
-    return [
-        client.lock("db", timeout=LEASE_S),
-        client.semaphore("db", limit=2, timeout=LEASE_S),
-        client.locks(["db", "other"], timeout=LEASE_S),
-        client.lock("db", timeout=LEASE_S, mode="shared"),
-    ]
+def holders(api: RunningApi, name: str = "db") -> int:
+    return len(api.node.replica.table.holders(name))
+
+
+def locks(client: Any) -> dict[str, Any]:
+    """Return a lock of each kind by its name. The names differ, so that all can wait at once."""
+    return {
+        "db": client.lock("db", timeout=LEASE_S),
+        "pool": client.semaphore("pool", limit=2, timeout=LEASE_S),
+        "first": client.locks(["first", "second"], timeout=LEASE_S),
+        "files": client.lock("files", timeout=LEASE_S, mode="shared"),
+    }
 
 
 async def test_lock_acquired_in_an_if_condition_is_extended_until_released():
     async with running_api() as api:
         client = Client(api.base_url)
 
-        def work(lock: Any, wait: Callable[[], None]) -> None:
+        def work(name: str, lock: Any) -> None:
             assert not lock.locked()
             if lock.acquire():
-                wait()
+                time.sleep(PAST_THE_LEASE_S)
+                assert holders(api, name) == 1
                 assert lock.locked()
                 lock.extend()
                 lock.release()
             assert not lock.locked()
+            assert holders(api, name) == 0
             with pytest.raises(RuntimeError, match="keep the result of acquire"):
                 lock.release()
 
-        def wait() -> None:
-            asyncio.run(asyncio.sleep(2 * LEASE_S))
-            assert holders(api) == 1
-
-        for lock in locks(client):
-            await asyncio.to_thread(work, lock, wait)
-            assert holders(api) == 0
+        await asyncio.gather(
+            *(asyncio.to_thread(work, name, lock) for name, lock in locks(client).items())
+        )
         await asyncio.to_thread(client.close)
 
 
 async def test_async_lock_acquired_in_a_condition_or_wait_for_is_extended_until_released():
     async with running_api() as api, AsyncClient(api.base_url) as client:
-        for lock in locks(client):
+
+        async def work(name: str, lock: Any) -> None:
             if await lock.acquire():
-                await asyncio.sleep(2 * LEASE_S)
-                assert holders(api) == 1
+                await asyncio.sleep(PAST_THE_LEASE_S)
+                assert holders(api, name) == 1
                 assert lock.locked()
                 await lock.extend()
                 await lock.release()
-            assert holders(api) == 0
+            assert holders(api, name) == 0
 
-            if await asyncio.wait_for(lock.acquire(), 5):
-                await asyncio.sleep(2 * LEASE_S)
-                assert holders(api) == 1
-                await asyncio.wait_for(lock.release(), 5)
-            assert holders(api) == 0
+            if await asyncio.wait_for(lock.acquire(), 30):
+                await asyncio.sleep(PAST_THE_LEASE_S)
+                assert holders(api, name) == 1
+                await asyncio.wait_for(lock.release(), 30)
+            assert holders(api, name) == 0
+
+        await asyncio.gather(*(work(name, lock) for name, lock in locks(client).items()))
 
 
 async def test_lock_stays_held_if_the_result_of_acquire_is_only_used_as_a_bool():
@@ -90,8 +92,8 @@ async def test_lock_stays_held_if_the_result_of_acquire_is_only_used_as_a_bool()
             return bool(is_held)
 
         assert await begin()
-        gc.collect(1)  # only young objects, to be quick enough for the short lease
-        await asyncio.sleep(2 * LEASE_S)
+        gc.collect(1)  # only young objects, to be quick enough for the lease
+        await asyncio.sleep(PAST_THE_LEASE_S)
         assert holders(api) == 1
         await lock.release()
         assert holders(api) == 0
@@ -106,8 +108,7 @@ async def test_hold_of_a_collected_lock_object_is_logged_and_expires(
             assert await client.lock("db", timeout=LEASE_S).acquire()
             gc.collect()
         assert "'db' was not released" in caplog.text
-        await asyncio.sleep(2 * LEASE_S)
-        assert holders(api) == 0
+        await eventually(lambda: holders(api) == 0, "the lock has expired")
 
 
 async def test_unreferenced_hold_is_logged_as_unreleased_even_with_gc_disabled(
@@ -199,8 +200,7 @@ async def test_hold_that_is_garbage_collected_after_use_is_logged_and_expires(
             del held
             gc.collect()
         assert "'db' was not released" in caplog.text
-        await asyncio.sleep(2 * LEASE_S)
-        assert holders(api) == 0
+        await eventually(lambda: holders(api) == 0, "the lock has expired")
 
 
 async def test_grant_shorter_than_requested_logs_one_warning(caplog: pytest.LogCaptureFixture):
