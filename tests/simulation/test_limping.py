@@ -142,6 +142,18 @@ def test_a_lagging_follower_refuses_acquires_while_it_receives_a_snapshot_over_a
         assert cluster.wait(10, lambda: cluster.is_healthy), "the follower stays unready"
 
 
+def test_a_follower_that_has_caught_up_returns_although_its_lag_is_unknown(monkeypatch):
+    with busy_cluster() as (cluster, _):
+        follower = cluster.followers[0]
+        limp(cluster, [follower], "in", 0.2)
+        assert cluster.wait(10, lambda: ever_lagging(cluster))
+
+        monkeypatch.setattr(cluster.engine(follower).pace, "_measure_lag", lambda: None)
+        cluster.repair(follower)
+
+        assert cluster.wait(10, lambda: cluster.is_healthy), "the follower stays unready"
+
+
 def test_a_follower_whose_links_all_delay_their_messages_steps_aside():
     with busy_cluster() as (cluster, holders):
         follower, usual_s = cluster.followers[0], cluster.net.one_way_s
