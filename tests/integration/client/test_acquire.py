@@ -21,7 +21,7 @@ from tests.support.api.server import RunningApi, running_api
 from tests.support.waiting import eventually
 
 LEASE_S = 5.0  # long enough to be extended on a machine that stalls
-PAST_THE_LEASE_S = LEASE_S + 1
+PAST_THE_LEASE_S = LEASE_S + 3  # a single extension does not reach this far
 
 
 def holders(api: RunningApi, name: str = "db") -> int:
