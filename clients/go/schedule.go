@@ -16,10 +16,10 @@ import (
 const newerStartsMax = 8
 
 // stateSchedule fixes the start time and zone for all requests, so that a wait keeps its due time.
-func (a *acquisition) stateSchedule() (err error) {
+func (a *acquisition) stateSchedule(began time.Time) (err error) {
 	o := &a.options
 	if o.StartedAt.IsZero() {
-		o.StartedAt = time.Now()
+		o.StartedAt = began
 	} else {
 		a.header.Set("Gorilla-Start", "explicit")
 	}
@@ -98,7 +98,9 @@ func (c *Client) yieldToNewerStart(a *acquisition) *RefusedError {
 			continue
 		}
 		newer++
-		outlasts := !other.waitEnd.Before(a.waitEnd) && (other.cancelled == nil || other.cancelled == a.cancelled)
+		// Unlimited waits are equal, whichever began first.
+		waitsAsLong := other.options.Wait == forever || !other.waitEnd.Before(a.waitEnd)
+		outlasts := waitsAsLong && (other.cancelled == nil || other.cancelled == a.cancelled)
 		if outlasts || newer >= newerStartsMax {
 			detail := fmt.Sprintf("No node can serve the request for %q, and a newer call waits in its place.", a.resources[0])
 			return newRefusal(problem{Status: http.StatusConflict, Code: ErrOverdue, Detail: detail})

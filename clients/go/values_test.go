@@ -134,7 +134,7 @@ func TestZoneIsNamedByItsOffsets(t *testing.T) {
 func TestStartDoesNotYieldToOneThatMayGiveUpSooner(t *testing.T) {
 	job := Options{Schedule: "@daily", TimeZone: time.UTC, SkipOverdue: true}
 	for why, change := range map[string]func(*acquisition){
-		"a shorter wait":   func(a *acquisition) { a.waitEnd = time.Now() },
+		"a shorter wait":   func(a *acquisition) { a.options.Wait, a.waitEnd = time.Second, time.Now() },
 		"its own context":  func(a *acquisition) { a.cancelled = make(chan struct{}) },
 		"another schedule": func(a *acquisition) { a.body.Schedule = "@hourly" },
 		"an earlier start": func(a *acquisition) { a.options.StartedAt = time.Now().Add(-time.Hour) },
@@ -153,6 +153,31 @@ func TestStartDoesNotYieldToOneThatMayGiveUpSooner(t *testing.T) {
 		}
 		if start(); client.yieldToNewerStart(older) == nil {
 			t.Error("it does not yield to an equal call")
+		}
+	}
+}
+
+// It is not parallel, because it replaces findUserName.
+func TestExactlyOneOfTwoConcurrentStartsYields(t *testing.T) {
+	for name, job := range map[string]Options{
+		"no limit": {}, "a limited wait": {Wait: time.Hour}, "a given start": {StartedAt: time.Now()},
+	} {
+		job.Schedule, job.TimeZone, job.SkipOverdue = "@daily", time.UTC, true
+		client := must(New(Config{Endpoints: unused}))
+		start := func() { client.registerStart(must(client.newAcquisition(t.Context(), oneLock, []string{"job"}, job))) }
+		original := findUserName
+		findUserName = func() string {
+			findUserName = original
+			time.Sleep(time.Millisecond) // so that a coarse clock advances
+			start()
+			return original()
+		}
+
+		start()
+
+		yields := func(place int) bool { return client.yieldToNewerStart(client.starts[place]) != nil }
+		if yields(0) == yields(1) {
+			t.Errorf("with %s, both calls yield, or neither does", name)
 		}
 	}
 }
