@@ -93,7 +93,7 @@ func TestInADNSOutageTheLastAddressOnlyExtendsAndReleases(t *testing.T) {
 			f, names := newNamedFixture(t)
 			var locks []*Lock
 			for _, suffix := range []string{"", "/other"} {
-				locks = append(locks, must(f.Acquire(t.Context(), f.name+suffix, Options{Lease: 9 * time.Second})))
+				locks = append(locks, must(f.Acquire(t.Context(), f.name+suffix, Options{Lease: time.Hour})))
 			}
 			var extensions, others counter
 			f.inject(func(_ http.ResponseWriter, r *http.Request) bool {
@@ -104,8 +104,11 @@ func TestInADNSOutageTheLastAddressOnlyExtendsAndReleases(t *testing.T) {
 				return false
 			})
 			names.code.Store(code)
+			for _, lock := range locks {
+				makeExtensionDue(lock)
+			}
 
-			eventually(t, "an extension arrives", func() bool { return extensions.Load() > 0 || locks[0].Remaining() == 0 })
+			eventually(t, "an extension arrives", func() bool { return extensions.Load() > 0 })
 			f.proxy.Config.SetKeepAlivesEnabled(true)
 			wantError(t, locks[1].Release(t.Context()), nil)
 			ctx, cancel := context.WithTimeout(t.Context(), 2*lookupWait)
@@ -114,8 +117,9 @@ func TestInADNSOutageTheLastAddressOnlyExtendsAndReleases(t *testing.T) {
 			go func() { saved <- locks[0].SaveCheckpoint(ctx, 1) }()
 			_, err := f.Acquire(ctx, f.name+"/new", Options{})
 
-			wantError(t, err, ErrUnavailable)
-			wantError(t, <-saved, ErrUnavailable)
+			// The errors match ErrUnavailable, or ErrOutcomeUnknown if the deadline passes as an attempt begins.
+			wantError(t, err, context.DeadlineExceeded)
+			wantError(t, <-saved, context.DeadlineExceeded)
 			wantError(t, locks[0].Release(t.Context()), nil)
 			if n := others.Load(); n > 0 {
 				t.Errorf("%d other requests went to the last address", n)
@@ -158,6 +162,21 @@ func TestNoSuchNameForgetsTheLastAddress(t *testing.T) {
 	names.code.Store(dnsFailure)
 
 	wantFailure(t, releaseAt(t, client, endpoint), "server misbehaving")
+}
+
+func TestWriteWhoseLookupFailsHasCertainlyDoneNothing(t *testing.T) {
+	t.Parallel()
+	const endpoint = "http://gorilla.test"
+	client, names := must(New(Config{Endpoints: []string{endpoint}, AttemptTimeout: time.Minute})), newNameServer(t)
+	names.serve(client)
+	names.code.Store(dnsFailure)
+	write := &request{method: http.MethodPost, path: lockPath("a"), key: new(requestKey)}
+
+	wantFailure(t, client.attempt(t.Context(), endpoint, write, time.Minute, 0), "server misbehaving")
+
+	if write.uncertain {
+		t.Error("its outcome counts as unknown")
+	}
 }
 
 func TestTLSVerifiesTheNameAtTheLastAddress(t *testing.T) {
@@ -226,11 +245,9 @@ func TestAttemptAfterAFailureUsesAnotherAddressOfTheName(t *testing.T) {
 			client := must(New((&pooledServer{Server: server}).config(t, false)))
 			newNameServer(t, "127.0.0.1", "127.0.0.2").serve(client)
 
-			eventually(t, "an attempt succeeds", func() bool { return get(t, client, endpoint, "a", time.Second) == nil })
-
-			for range 3 {
-				wantSuccess(t, get(t, client, endpoint, "a", time.Minute))
-			}
+			// After a stall, the healthy address looks slow, and the client tries the faulty one again.
+			succeeds := func() bool { return get(t, client, endpoint, "a", time.Second) == nil }
+			eventually(t, "four attempts in a row succeed", func() bool { return succeeds() && succeeds() && succeeds() && succeeds() })
 		})
 	}
 }
@@ -255,10 +272,11 @@ func TestRetryAfterNoQuorumSkipsThePooledConnectionsToThatAddress(t *testing.T) 
 	endpoint := fmt.Sprint("http://gorilla.test:", port)
 	client := must(New(Config{Endpoints: []string{endpoint}, AttemptTimeout: time.Minute}))
 	newNameServer(t, "127.0.0.1", "127.0.0.2").serve(client)
-	// On a busy machine, a slow connection must not fill the pool from the other address.
+	// On a busy machine, the other address could win. So only the faulty one connects until the pool
+	// is full, and then only the healthy one.
 	var isFull atomic.Bool
 	client.addresses.connect = func(ctx context.Context, network, address string) (net.Conn, error) {
-		if !isFull.Load() && !strings.HasPrefix(address, "127.0.0.1:") {
+		if isFaulty := strings.HasPrefix(address, "127.0.0.1:"); isFaulty == isFull.Load() {
 			return nil, net.ErrClosed
 		}
 		return new(net.Dialer).DialContext(ctx, network, address)
@@ -286,13 +304,11 @@ func TestConnectionDoesNotWaitForAnAddressThatDropsPackets(t *testing.T) {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
 
-	for range 2 {
+	// After a stall, both addresses look slow, and the client needs another connection to reorder them.
+	eventually(t, "a connection begins with the address that works", func() bool {
 		conn := must(client.addresses.dial(t.Context(), "tcp", fmt.Sprint("gorilla.test:", port)))
+		defer conn.Close()
 		wantText(t, conn.RemoteAddr(), "127.0.0.2")
-		conn.Close()
-	}
-
-	if first := client.addresses.host(fmt.Sprint("gorilla.test:", port)).addresses[0]; first.String() != "127.0.0.2" {
-		t.Errorf("the next connection would begin with %v", first)
-	}
+		return client.addresses.host(fmt.Sprint("gorilla.test:", port)).addresses[0].String() == "127.0.0.2"
+	})
 }

@@ -23,7 +23,7 @@ type batchFixture struct {
 func newBatchFixture(t *testing.T, count int, onBatch func(http.ResponseWriter, *http.Request) bool) *batchFixture {
 	t.Parallel()
 	f := &batchFixture{fixture: newFixture(t), batch: &batch{done: make(chan struct{})}}
-	f.config.AttemptTimeout, f.gathering[f.proxy.URL] = time.Minute, f.batch
+	f.gathering[f.proxy.URL] = f.batch
 	for i := range count {
 		f.locks = append(f.locks, must(f.Acquire(t.Context(), fmt.Sprint(f.name, i), Options{Lease: time.Hour})))
 	}
@@ -70,9 +70,7 @@ func (f *batchFixture) wantRequests(batches, singles int32) {
 func TestExtensionsThatAreDueShareABatchAndCountFromBeforeIt(t *testing.T) {
 	f := newBatchFixture(t, 3, nil)
 	for _, lock := range f.locks {
-		lock.mu.Lock()
-		lock.latest.sent.wall = lock.latest.sent.wall.Add(-20 * time.Minute)
-		lock.mu.Unlock()
+		makeExtensionDue(lock)
 	}
 	f.awaitOperations(3)
 	left := time.Now()

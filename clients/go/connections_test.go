@@ -134,6 +134,8 @@ func TestAttemptAfterATimeoutUsesANewConnection(t *testing.T) {
 			defer client.Close()
 			var calls sync.WaitGroup
 			for _, s := range servers {
+				// Without a first connection, HTTP/2 would open spare ones, which may reach the pool late.
+				wantSuccess(t, get(t, client, s.URL, "first", time.Minute))
 				for range poolSize {
 					calls.Go(func() { wantSuccess(t, get(t, client, s.URL, "fill", time.Minute)) })
 				}

@@ -148,7 +148,7 @@ func TestCancelledWaitSaysWhyItWaitedAndLeavesTheQueue(t *testing.T) {
 	wantError(t, err, fs.ErrClosed)
 	wantText(t, err, holder.Owner())
 	wantError(t, holder.Release(ctx), nil)
-	wantError(t, f.Close(), nil)
+	f.awaitUndo()
 	if !f.isFree() {
 		t.Error("the waiter is still there")
 	}
@@ -173,7 +173,7 @@ func TestWaitCancelledBetweenTwoPollsLeavesTheQueue(t *testing.T) {
 
 	wantError(t, err, context.Canceled)
 	wantError(t, holder.Release(t.Context()), nil)
-	wantError(t, f.Close(), nil)
+	f.awaitUndo()
 	if !f.isFree() {
 		t.Error("the waiter is still there")
 	}
@@ -195,7 +195,7 @@ func TestUndoCancelsARequestThatArrivesAfterIt(t *testing.T) {
 	})
 	_, err := f.Acquire(ctx, f.name, Options{})
 	wantError(t, err, context.Canceled)
-	wantError(t, f.Close(), nil)
+	f.awaitUndo()
 
 	wantText(t, exchange(<-delayed), "request_superseded")
 }
@@ -242,7 +242,7 @@ func TestUndoOutlastsAnOutageAndNeverAcquiresAFreeLock(t *testing.T) {
 
 		wantError(t, f.Hold(ctx, f.name, Options{Lease: time.Hour}, succeed), context.Canceled)
 
-		f.awaitCleanups(t.Context(), time.Minute, nil)
+		f.awaitUndo()
 		if !f.isFree() || (probes.Load() > 0) != isGranted {
 			t.Errorf("granted: %v, free: %v, probes: %d", isGranted, f.isFree(), probes.Load())
 		}
@@ -346,11 +346,14 @@ func TestCallsMoveOnFromEndpointsThatAreDownOrSilent(t *testing.T) {
 	t.Parallel()
 	down := httptest.NewServer(nil)
 	down.Close()
-	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		bodyOf(r) // a server notices a disconnect only after it has read the body
+		<-r.Context().Done()
+	}))
 	defer silent.Close()
 	f := newFixture(t, func(c *Config) {
 		c.Endpoints = append([]string{down.URL, silent.URL}, c.Endpoints...)
-		c.AttemptTimeout, c.CallTimeout = 2*time.Second, time.Minute
+		c.AttemptTimeout = 2 * time.Second
 	})
 	f.preferred.Store(0)
 
@@ -524,11 +527,7 @@ func TestUndoRemovesAWaiterThatALongQueueDoesNotList(t *testing.T) {
 	cancel()
 
 	wantError(t, <-waited, context.Canceled)
-	eventually(t, "the undo has ended", func() bool {
-		f.Client.mu.Lock()
-		defer f.Client.mu.Unlock()
-		return len(f.cleanups) == 0
-	})
+	f.awaitUndo()
 	if _, waiters := f.state(); waiters != 0 {
 		t.Error("the waiter is still there")
 	}
@@ -554,7 +553,7 @@ func TestBackgroundReleaseThatIsRefusedOrDroppedIsLogged(t *testing.T) {
 		return true
 	})
 	wantError(t, f.Hold(ctx, f.name, Options{}, succeed), context.Canceled)
-	f.awaitCleanups(t.Context(), time.Minute, nil)
+	f.awaitUndo()
 	wantText(t, f.logged(), "Revoked.")
 
 	stuck := make(chan error)

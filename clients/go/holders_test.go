@@ -39,18 +39,16 @@ func TestGroupThatWasGivenUpNeverComesBack(t *testing.T) {
 	t.Parallel()
 	for _, releaseHasKey := range []bool{true, false} {
 		f, late := newFixture(t), make(chan *http.Request, 1)
-		var acquires, givenUp atomic.Int64
+		var acquires, releases, givenUp atomic.Int64
 		f.inject(func(w http.ResponseWriter, r *http.Request) bool {
 			switch {
 			case r.Method == "POST" && acquires.Add(1) == 1:
 				givenUp.Store(grantLapsed(w, r))
 				return true
-			case acquires.Load() != 1:
-				return false
-			case r.Method == "DELETE":
+			case r.Method == "DELETE" && releases.Add(1) == 1: // after a stall, the next acquire may overtake the release
 				return withhold(late, w, r)
 			}
-			return notFound(w, r)
+			return acquires.Load() == 1 && notFound(w, r)
 		})
 		err := f.HoldAll(t.Context(), []string{f.name, f.name + "/2"}, Options{Lease: time.Hour}, func(_ context.Context, lock *Lock) error {
 			release := <-late

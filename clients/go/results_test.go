@@ -197,7 +197,7 @@ func TestWaitCancelledInThePauseAfterARefusalLeavesTheQueue(t *testing.T) {
 	wantError(t, err, context.Canceled)
 	wantOtherError(t, err, ErrUnavailable, ErrWaitTimeout)
 	wantError(t, holder.Release(t.Context()), nil)
-	wantError(t, f.Close(), nil)
+	f.awaitUndo()
 	if !f.isFree() {
 		t.Error("the waiter is still there")
 	}

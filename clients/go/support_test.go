@@ -57,6 +57,9 @@ func newFixture(t *testing.T, changes ...func(*Config)) *fixture {
 	f := &fixture{t: t, name: "go/" + rand.Text()}
 	f.proxy = httptest.NewServer(f)
 	config := Config{Endpoints: []string{f.proxy.URL}, Logger: slog.New(slog.NewTextHandler(f, nil))}
+	// Faults count requests, so a stall must not cause a retry. A release that records no success keeps
+	// its timeout of 5 s.
+	config.AttemptTimeout, config.CallTimeout = time.Minute, 2*time.Minute
 	for _, change := range changes {
 		change(&config)
 	}
@@ -177,8 +180,25 @@ func (f *fixture) isFree() bool {
 	return holders+waiters == 0
 }
 
+// awaitUndo waits for the background work, for longer than Close does.
+func (f *fixture) awaitUndo() {
+	f.t.Helper()
+	eventually(f.t, "the undo has ended", func() bool {
+		f.Client.mu.Lock()
+		defer f.Client.mu.Unlock()
+		return len(f.cleanups) == 0
+	})
+}
+
 func (f *fixture) runs() string {
 	return callNode("GET", strings.Replace(lockPath(f.name), "locks/", "runs/", 1))
+}
+
+// makeExtensionDue ages a one-hour lease by 20 minutes: its extension is due, but no stall can make it expire.
+func makeExtensionDue(lock *Lock) {
+	lock.mu.Lock()
+	defer lock.mu.Unlock()
+	lock.latest.sent.wall = lock.latest.sent.wall.Add(-20 * time.Minute)
 }
 
 func must[T any](value T, err error) T {

@@ -97,8 +97,10 @@ def test_go_tests_and_examples_pass_under_the_race_detector(node):
     ]
     cases = [[output.decode(errors="replace"), expected] for output, expected in texts]
     variables = {"GORILLA_TEST_NODE": node, "GORILLA_TEST_FAILURE_TEXTS": json.dumps(cases)}
+    # Go's own timeout must come first, because only it names the test that hangs.
+    flags = ["-race", "-vet=off", "-count=1", "-parallel=32", f"-timeout={go.DEADLINE_S // 2}s"]
 
-    printed = go.run("test", "-race", "-vet=off", "-count=1", "-parallel=32", "-v", env=variables)
+    printed = go.run("test", *flags, "-v", env=variables)
 
     assert "--- PASS: Example_scheduledJob" in printed
     assert "--- SKIP" not in printed
