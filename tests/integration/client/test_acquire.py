@@ -50,6 +50,8 @@ async def test_lock_acquired_in_an_if_condition_is_extended_until_released():
                 assert lock.locked()
                 lock.extend()
                 lock.release()
+            else:
+                pytest.fail("acquire() returned a false value")
             assert not lock.locked()
             assert holders(api, name) == 0
             with pytest.raises(RuntimeError, match="keep the result of acquire"):
@@ -71,12 +73,16 @@ async def test_async_lock_acquired_in_a_condition_or_wait_for_is_extended_until_
                 assert lock.locked()
                 await lock.extend()
                 await lock.release()
+            else:
+                pytest.fail("acquire() returned a false value")
             assert holders(api, name) == 0
 
             if await asyncio.wait_for(lock.acquire(), 30):
                 await asyncio.sleep(PAST_THE_LEASE_S)
                 assert holders(api, name) == 1
                 await asyncio.wait_for(lock.release(), 30)
+            else:
+                pytest.fail("acquire() returned a false value")
             assert holders(api, name) == 0
 
         await asyncio.gather(*(work(name, lock) for name, lock in locks(client).items()))
