@@ -30,6 +30,10 @@ fi
 """
 
 
+def until_between_runs():
+    until(lambda: 30 < time.time() % 60 < 50, "the jobs of this minute have ended", 70)
+
+
 class CronHosts:
     def __init__(self, directory, stack):
         self.shared = directory / "shared"
@@ -148,6 +152,8 @@ def test_each_broken_job_is_reported_once_and_recovers_once(site):
 def test_a_dead_cron_is_reported_once_and_recovers_once(site):
     site.start({"backup": "work backup"}, healthy_runs=3)
 
+    # A standby is missed only after its third start, which may come after the third run has ended.
+    until_between_runs()
     site.daemons[1].close()
     site.until(lambda: site.kinds("backup"))
     site.start_cron(1)
@@ -161,7 +167,7 @@ def test_a_stopped_cluster_is_reported_once_by_each_machine_and_so_is_its_return
     site.start({"backup": "work backup"}, healthy_runs=1)
     both = ["Jobs below db/ from web-1", "Jobs below db/ from web-2"]
 
-    until(lambda: 30 < time.time() % 60 < 50, "the jobs of this minute have ended", 70)
+    until_between_runs()
     site.nodes.stop("n1")
     site.until(lambda: len(site.events("unavailable")) == 2)
     site.nodes.start("n1")
