@@ -120,6 +120,10 @@ class Io(Protocol):
         """
         return None
 
+    def can_token_change(self) -> bool:
+        """Return whether the access token comes from a source that may have a new token later."""
+        return False
+
     async def run_blocking(self, work: Callable[[], T]) -> T:
         """Run a function that may block for some seconds, without stalling an event loop."""
         return work()

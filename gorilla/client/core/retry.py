@@ -288,6 +288,8 @@ class Requester:
         self._limits = ConcurrencyLimits(io)
         self.waiting_starts = WaitingStarts()
         self.before_first_wait: Callable[[], None] | None = None
+        self.is_accepted_candidate = False
+        """Whether the cluster has ever queued or elected this client in an election."""
 
     async def pause(self, seconds: float) -> None:
         """Sleep for ``seconds``.

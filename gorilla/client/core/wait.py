@@ -38,7 +38,9 @@ from gorilla.client.errors import (
     OutcomeUnknown,
     Overdue,
     RequestRefused,
+    Unauthenticated,
     Unavailable,
+    UnexpectedAnswer,
     WaitReplaced,
     WaitTimeout,
 )
@@ -53,6 +55,7 @@ from gorilla.client.outer_holds import (
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody, GroupBody
+from gorilla.wire.names import ELECTION_LOCK_PREFIX
 
 if TYPE_CHECKING:
     from gorilla.client.core.start_queue import QueuedStart
@@ -83,6 +86,10 @@ interrupted acquire was granted."""
 
 _SHORT_POLL_S: Final = 4.0
 """Length of a long poll near the front of a queue (seconds)."""
+
+_FIRST_CAMPAIGN_POLL_S: Final = 0.2
+"""Length of a candidate's first long poll, whose response shows that the cluster has accepted the
+candidate (seconds)."""
 
 _WAITERS_PER_POLL_S: Final = 25
 """Each poll costs the cluster a command, so it lasts a second longer for every so many places in
@@ -137,6 +144,7 @@ class LongPolls:
         """Number of attempts of earlier long polls that got no response, and may arrive late."""
         self._has_kept_place = False
         self._queued: QueuedStart | None = None
+        self._is_campaign = False
 
     @property
     def may_have_kept_place(self) -> bool:
@@ -168,14 +176,21 @@ class LongPolls:
         waits = self._requester._limits.waits
         waiters = max(self._position, waits.granted + waits.queued)
         poll_s = min(self._most_s, _SHORT_POLL_S + waiters // _WAITERS_PER_POLL_S)
+        if self._is_campaign and not self._requester.is_accepted_candidate:
+            poll_s = min(poll_s, _FIRST_CAMPAIGN_POLL_S)
         if left_s <= poll_s:
             return LongPoll(max(LOCK_WAIT_S_MIN, left_s))
         # A job's starts look at each other only between two calls, so those must end soon.
         outage_s = 0.0 if self._queued else max(0.0, min(left_s, WAIT_S_MAX) - poll_s)
         return LongPoll(poll_s, KEPT_PLACE_S_MAX, outage_s)
 
-    async def retry_through_outages(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def retry_through_outages(
+        self, request: Callable[[], Awaitable[T]], resource: str = ""
+    ) -> T:
         """Retry ``request`` while no node can serve it, until the wait times out.
+
+        If ``resource`` is an election's lock, the refusals of :func:`campaign_continues_after`
+        count as an outage too.
 
         Raises:
             OutcomeUnknown: Any of the requests may have taken effect.
@@ -184,26 +199,36 @@ class LongPolls:
 
         """
         unknown, pause_s, queued = None, OUTAGE_BACKOFF_S_MIN, self._queued
+        self._is_campaign = resource.startswith(ELECTION_LOCK_PREFIX)
         try:
             while True:
                 if queued is not None:
                     await queued.wait_for_older_starts(self.until_s)
                 try:
-                    return await request()
-                except (Unavailable, OutcomeUnknown) as error:
+                    granted = await request()
+                except (Unavailable, OutcomeUnknown, RequestRefused) as error:
+                    if not self._is_outage(error):
+                        raise
                     unknown = error if isinstance(error, OutcomeUnknown) else unknown
                     await self._back_off(error, unknown or error, pause_s)
+                else:
+                    self._record_acceptance()
+                    return granted
                 pause_s = min(OUTAGE_BACKOFF_S_MAX, 2 * pause_s)
         finally:
             if queued is not None:
                 queued.leave()
 
-    async def _back_off(
-        self,
-        error: Unavailable | OutcomeUnknown,
-        outcome: Unavailable | OutcomeUnknown,
-        pause_s: float,
-    ) -> None:
+    def _is_outage(self, error: GorillaError) -> bool:
+        if isinstance(error, RequestRefused):
+            return self._is_campaign and campaign_continues_after(self._requester, error)
+        return True
+
+    def _record_acceptance(self) -> None:
+        if self._is_campaign:
+            self._requester.is_accepted_candidate = True
+
+    async def _back_off(self, error: GorillaError, outcome: GorillaError, pause_s: float) -> None:
         """Pause after ``error``, or raise the ``outcome`` of all requests if the wait is over."""
         now_s = self._requester.now_s()
         if now_s >= self.until_s:
@@ -236,6 +261,7 @@ class LongPolls:
 
     def _record_timeout(self, error: WaitTimeout) -> None:
         """Record what the end of a long poll shows about the queue and the cluster's limits."""
+        self._record_acceptance()
         if self._queued is not None:
             self._queued.leave()  # the cluster orders the starts that it has queued
         self._lost += error.refusal.lost
@@ -247,6 +273,17 @@ class LongPolls:
         if took_s < self._slice.wait_s - WAIT_END_TOLERANCE_S:
             # The cluster, or a policy, has a lower limit for waits.
             self._most_s = min(self._most_s, max(LONG_POLL_S_MIN, took_s))
+
+
+def campaign_continues_after(requester: Requester, error: RequestRefused) -> bool:
+    """Return whether a candidate keeps trying after a refusal.
+
+    A proxy without a backend, or a token that is renewed late, hits all candidates at once. But
+    until the cluster has accepted the client, a wrong address or token is the likelier cause.
+    """
+    awaits_new_token = isinstance(error, Unauthenticated) and requester.io.can_token_change()
+    may_be_temporary = awaits_new_token or isinstance(error, UnexpectedAnswer)
+    return may_be_temporary and requester.is_accepted_candidate
 
 
 async def acquire_by_long_polls(

@@ -166,6 +166,10 @@ class AuthenticatingIo(Io):
     def find_batch_end(self, call: Call[Any], /) -> Wakeup | None:
         return self._io.find_batch_end(call)
 
+    @override
+    def can_token_change(self) -> bool:
+        return True
+
     async def _with_token(
         self,
         endpoint: str,
