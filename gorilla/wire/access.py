@@ -239,6 +239,9 @@ class CallerBody(WireBody, frozen=True, kw_only=True):
     """Until when the expired token can still extend and release its locks. Absent for a
     certificate."""
     grace_until_ms: Milliseconds | UnsetType = UNSET
+    ttl: Seconds | UnsetType = UNSET
+    """The whole lifetime of this request's token, if the cluster has issued it with one. Absent for
+    a secret that a rotation has replaced."""
 
 
 def is_expiring(left_s: float, ttl_s: float) -> bool:

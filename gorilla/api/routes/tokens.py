@@ -119,6 +119,7 @@ class TokenRoutes(RouteGroup):
         if not (ends_ms := identity.ends_wall_ms):
             return body
         has_grace = isinstance(read_unique_credential(call), str)  # a certificate has none
+        ttl_ms = self._access.find_lifetime_ms(identity)
         return replace(
             body,
             expire_at=format_timestamp(ends_ms),
@@ -126,6 +127,7 @@ class TokenRoutes(RouteGroup):
             expires_in=ms_to_seconds(max(0, self._access.expires_in_ms(identity))),
             grace_until=format_timestamp(ends_ms + TOKEN_GRACE_MS) if has_grace else UNSET,
             grace_until_ms=ends_ms + TOKEN_GRACE_MS if has_grace else UNSET,
+            ttl=ms_to_seconds(ttl_ms) if ttl_ms else UNSET,
         )
 
     @route(

@@ -370,6 +370,11 @@ class AccessControl:
         """Return the time until an expiring credential expires; negative if it already has."""
         return identity.ends_wall_ms - self._clock.wall_ms()
 
+    def find_lifetime_ms(self, identity: Identity) -> int:
+        """Return the lifetime of a stored token's current secret; 0 for any other credential."""
+        token = self._replica.table.access.find(identity.token_digest)
+        return token.ttl_ms if token and token.digest == identity.token_digest else 0
+
     def find_recently_expired_identity(self, error: UnauthenticatedError) -> Identity | None:
         """Return an expired token's identity during its grace period for extend and release."""
         if (

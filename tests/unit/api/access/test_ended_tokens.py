@@ -282,3 +282,13 @@ async def test_the_caller_endpoint_reports_when_the_token_expires():
     assert told["expireAtMs"] == made.record.old_ends_wall_ms
     assert told["graceUntilMs"] == told["expireAtMs"] + TOKEN_GRACE_MS
     assert 3_000 < told["expiresIn"] <= 3_600
+
+
+async def test_the_caller_endpoint_reports_the_lifetime_of_a_current_secret_only():
+    async with guarded_api() as api:
+        await api.allow("ci", grant(Right.LOCK), ttl_ms=7_200_000)
+        current = (await api.ask("ci", "GET", "/api/v1/access")).json
+        await api.node.tokens.rotate("ci", overlap_ms=3_600_000)
+        replaced = (await api.ask("ci", "GET", "/api/v1/access")).json
+
+    assert (current["ttl"], "ttl" in replaced) == (7_200, False)
