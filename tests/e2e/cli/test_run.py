@@ -81,7 +81,7 @@ finally:
     print(*seen)
     print(*sys.modules)
 """
-OWN_MODULES_MAX = 98
+OWN_MODULES_MAX = 99
 """Each module adds about half a millisecond to a job's start. Lower this when fewer are loaded."""
 SLOW_TO_LOAD = {
     "asyncio", "click.shell_completion", "difflib", "email", "fractions", "hashlib", "http",

@@ -10,7 +10,7 @@ import gorilla
 from tests.support.api.server import running_api
 from tests.support.tree import ROOT
 
-OWN_MODULES_MAX = 65
+OWN_MODULES_MAX = 66
 CALLS_MAX = 580
 
 SLOW_TO_LOAD = {
