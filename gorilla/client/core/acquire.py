@@ -331,7 +331,9 @@ class LockAcquirer:
             if self._spec.wait_s == 0:
                 extension = await self._request_lock()
             else:
-                extension = await self._slices.retry_through_outages(self._wait)
+                extension = await self._slices.retry_through_outages(
+                    self._wait, self._spec.resources[0]
+                )
         except Conflict as error:
             if start is not None:
                 warn_if_start_is_doubtful(self._requester, start, error)
