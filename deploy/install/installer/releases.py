@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from installer.console import Console, InstallError
+from installer.launchers import write_launchers
 from installer.machine import ProgramError, put_file, put_link, run
 from installer.options import Options
 
@@ -65,13 +66,24 @@ class Releases:
             return self.current
         if not self._previous.exists():
             raise InstallError("this machine has no previous release")
+        if not _can_start(self._previous.resolve()):
+            raise InstallError(
+                "the previous release can't start, probably because its Python was replaced; "
+                "nothing was changed. To go back, run gorillad init --refresh --wheel FILE with "
+                "that release's wheel from _previous/, and then this line without --rollback"
+            )
         return self._previous.resolve()
 
     def _build(self, python: str) -> Path:
+        # An upgrade of the system points the link python3 to a Python that lacks our packages.
+        python = os.path.realpath(shutil.which(python) or python)
         # An environment can't be moved, so it is built in place.
         release = self.home / f"{self._offered}-python{run(python, '-V').split()[1]}"
-        if (release / _COMPLETE).is_file():
-            return release
+        for built in (*sorted(self.home.glob(f"{release.name}-*"), reverse=True), release):
+            if (built / _COMPLETE).is_file() and _can_start(built):
+                return built
+        while (release / _COMPLETE).is_file():  # its Python is gone, but processes may still use it
+            release = release.with_name(f"{release.name}-rebuilt")
         self._console.say(f"installing Gorilla {self._version}")
         shutil.rmtree(release, ignore_errors=True)
         pip: list[str | Path] = [release / "bin/python", "-I", "-m", "pip", "install", "--quiet"]
@@ -91,6 +103,7 @@ class Releases:
                 f"{error}\nThe packages could not be installed, and nothing was changed. For a "
                 "machine without a package index, use gorillad init --refresh --wheelhouse"
             ) from error
+        write_launchers(release)
         run("sync", "--file-system", release)
         (release / _COMPLETE).touch()
         return release
@@ -138,6 +151,14 @@ class Releases:
             self.link.unlink()
         self._previous.unlink(missing_ok=True)
         self.remove_unused(None)
+
+
+def _can_start(release: Path) -> bool:
+    try:
+        run(release / "bin/python", "-I", "-c", "import gorilla")
+    except (ProgramError, OSError):
+        return False
+    return True
 
 
 def find_processes(directory: Path, *, except_user: int | None = None) -> list[int]:

@@ -48,14 +48,16 @@ case "$*" in
 *"-m venv "*)
     mkdir -p "$last/bin" "$last/lib/python3.{minor}/site-packages"
     cp "$0" "$last/bin/python"
-    ln -s {gorilla} "$last/bin/gorilla" ;;
+    echo "$0" >"$last/pyvenv.cfg"
+    cp {gorilla} "$last/bin/gorilla" ;;
 *"-m pip "*)
     echo "$*" >>{root}/pip.log
     [ ! -e {root}/during-pip ] || sh {root}/during-pip || exit
     case $last in *.whl) cp "$last" "$0.level" ;; esac ;;
 *FEATURE_LEVEL*) cat "$0.level" ;;
 *check-config*) ! grep -H INVALID "$PWD/env" ;;
-*) exit 2 ;;
+*"import gorilla") ;;
+*) exec {python} "$@" ;;
 esac
 """
 
@@ -131,8 +133,8 @@ class InstallerMachine:
         scripts = {"systemctl": _SYSTEMCTL, "runuser": _RUNUSER, "python": _PYTHON}
         for name, text in (scripts | dict.fromkeys(("useradd", "groupadd"), _SYSTEMCTL)).items():
             script = self.root / "bin" / name
-            gorilla, minor = TOOLS / "gorilla", sys.version_info.minor
-            script.write_text(text.format(root=self.root, gorilla=gorilla, minor=minor))
+            programs = {"gorilla": TOOLS / "gorilla", "python": sys.executable}
+            script.write_text(text.format(root=self.root, minor=sys.version_info.minor, **programs))
             script.chmod(0o755)
         self.variables = {
             "PATH": f"{self.root}/bin:/usr/bin:/bin",

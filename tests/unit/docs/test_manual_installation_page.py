@@ -37,7 +37,7 @@ def test_install_steps_make_config_files_readable_by_the_systemd_units_group(pat
 def test_install_steps_match_the_program_path_and_data_directory_of_the_systemd_unit():
     for command in (*read_unit_values("ExecStartPre"), *read_unit_values("ExecStart")):
         place = command.split()[0].removesuffix("/bin/gorillad")
-        assert f"python3 -m venv {place}\n" in steps()
+        assert f" -m venv {place}\n" in steps()
     [directory] = read_unit_values("WorkingDirectory")
     assert directory == f"/var/lib/{read_unit_values('StateDirectory')[0]}"
     assert f"GORILLA_NODE_DATA_DIR={directory}\n" in PAGE
