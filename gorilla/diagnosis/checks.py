@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -21,6 +21,7 @@ from gorilla.diagnosis.findings import (
 from gorilla.diagnosis.problems import QuorumStatus, is_starting_without_leader, is_up
 from gorilla.text.quantities import format_count
 from gorilla.text.shell import shell_join
+from gorilla.values.expiry import ChainLink, find_most_urgent_link
 from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
@@ -57,6 +58,15 @@ LIMIT_USAGE_WARNING_FRACTION: Final = 0.8
 LIMIT_USAGE_CRITICAL_FRACTION: Final = 0.99
 
 CERTIFICATE_EXPIRY_CRITICAL_DAYS: Final = 7
+
+_RENEW_CERTIFICATE_REMEDY: Final = (
+    "Renew the certificate; for a cluster from gorillad init, with gorillad init --renew "
+    "(docs/operations/tls.md#renew-a-certificate)."
+)
+_REPLACE_CA_REMEDY: Final = (
+    "Replace the CA; for a cluster from gorillad init, with gorillad init --new-ca "
+    "(docs/operations/tls.md#replace-the-certificate-authority)."
+)
 
 NAMES_WITH_SPELLINGS_LISTED_MAX: Final = 5
 
@@ -184,30 +194,35 @@ def check_node_access(subject: str, health: AccessHealthBody, cluster_version: i
     return ok_finding(CheckCategory.ACCESS, subject, text)
 
 
-def check_certificate_expiry(subject: str, expires_at: datetime, now: datetime) -> Finding:
-    """Return a finding on how long a certificate remains valid."""
-    left_s = (expires_at - now).total_seconds()
-    expiry = problems.describe_certificate_expiry(left_s, f"{expires_at:%Y-%m-%d %H:%M}")
-    text = f"Its certificate {expiry}."
-    if left_s >= problems.CERTIFICATE_EXPIRY_WARNING_DAYS * problems.DAY_S:
+def check_certificate_expiry(subject: str, chain: Sequence[ChainLink], now: datetime) -> Finding:
+    """Return a finding on how long a certificate and its CAs remain valid."""
+    link = find_most_urgent_link(chain, now)
+    left_s = (link.ends_at - now).total_seconds()
+    expiry = problems.describe_certificate_expiry(left_s, f"{link.ends_at:%Y-%m-%d %H:%M}")
+    text, remedy = f"Its certificate {expiry}.", _RENEW_CERTIFICATE_REMEDY
+    if link.is_ca:
+        name = f" ({link.subject})" if link.subject else ""
+        text, remedy = f"Its certificate's CA{name} {expiry}.", _REPLACE_CA_REMEDY
+    if not link.is_expiring(now):
         return ok_finding(CheckCategory.TLS, subject, text)
     grade = (
         bad_finding
         if left_s < CERTIFICATE_EXPIRY_CRITICAL_DAYS * problems.DAY_S
         else warning_finding
     )
-    return grade(CheckCategory.TLS, subject, text, "Renew the certificate.")
+    return grade(CheckCategory.TLS, subject, text, remedy)
 
 
 def check_certificate_renewal(subject: str, health: CertificateHealthBody) -> Iterator[Finding]:
     """Yield a finding if the node can't use its renewed certificate."""
     if refused := problems.describe_refused_certificate(health):
+        cause = health.refusal or "see the log of the node"
         yield bad_finding(
             CheckCategory.TLS,
             subject,
-            f"It {refused}: the earlier one is still used.",
-            "The log of the node says what is wrong with the files (tls.cert_file, tls.key_file,"
-            " tls.client_ca_file, tls.peer_ca_file).",
+            f"It {refused}: the earlier one is still used. The cause: {cause}.",
+            "Correct the files before the node restarts, because it then loses the earlier ones "
+            "(docs/operations/tls.md#renew-a-certificate).",
         )
 
 
@@ -641,6 +656,5 @@ def _run_node_checks(report: NodeReport) -> Iterator[Finding]:
     if access := problems.find_access_health(view):
         yield check_node_access(about, access, view.cluster_version)
     if view.certificate is not None:
-        ends = datetime.fromisoformat(view.certificate.ends_at)
-        yield check_certificate_expiry(about, ends, ends - timedelta(seconds=view.certificate.left))
+        yield check_certificate_expiry(about, *problems.read_reported_chain(view.certificate))
         yield from check_certificate_renewal(about, view.certificate)

@@ -7,11 +7,13 @@ change.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
 from typing import Final, Self
 
 import msgspec
 from msgspec import UNSET
 
+from gorilla.values.expiry import ChainLink, find_most_urgent_link
 from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
 MEMBER_SILENCE_S_MAX: Final = 2.0
@@ -24,7 +26,6 @@ LAG_ENTRIES_MAX: Final = 1_000
 FINALISE_COMMAND_FEATURE_LEVEL: Final = 4
 """The feature level of the first release that has ``gorilla cluster finalise``."""
 
-CERTIFICATE_EXPIRY_WARNING_DAYS: Final = 30
 DAY_S: Final = 24 * 3_600
 
 NO_QUORUM_TEXT: Final = "There is no quorum"
@@ -119,6 +120,21 @@ def format_finalise_instruction(level: int) -> str:
 def find_access_health(view: ClusterBody) -> AccessHealthBody | None:
     """Return a node's access control status; None for an old node, or one that is starting."""
     return None if view.access is UNSET or not has_loaded_state(view) else view.access
+
+
+def read_reported_chain(health: CertificateHealthBody) -> tuple[list[ChainLink], datetime]:
+    """Return the chain of a node's certificate, and the time on that node's clock."""
+    ends_at = _parse_timestamp(health.ends_at)
+    chain = [
+        ChainLink(_parse_timestamp(link.ends_at), link.lifetime, depth > 0, link.subject)
+        for depth, link in enumerate(health.chain)
+    ]
+    # Releases up to 0.7.0 report no chain.
+    return chain or [ChainLink(ends_at)], ends_at - timedelta(seconds=health.left)
+
+
+def _parse_timestamp(text: str) -> datetime:
+    return datetime.fromisoformat(text).replace(tzinfo=UTC)
 
 
 # -- problems
@@ -235,9 +251,12 @@ def iter_alarm_messages(
 def _iter_node_local_alarms(view: ClusterBody) -> Iterator[str]:
     """Yield the alarms that only the node itself can report: certificate and access control."""
     if certificate := view.certificate:
-        if certificate.left < CERTIFICATE_EXPIRY_WARNING_DAYS * DAY_S:
-            end = describe_certificate_expiry(certificate.left, certificate.ends_at)
-            yield f"The certificate of {view.node} {end}: renew it."
+        chain, now = read_reported_chain(certificate)
+        if (link := find_most_urgent_link(chain, now)).is_expiring(now):
+            left_s = (link.ends_at - now).total_seconds()
+            end = describe_certificate_expiry(left_s, f"{link.ends_at:%Y-%m-%dT%H:%M:%S}")
+            noun, verb = ("CA", "replace") if link.is_ca else ("certificate", "renew")
+            yield f"The {noun} of {view.node} {end}: {verb} it."
         if refused := describe_refused_certificate(certificate):
             yield f"{view.node} {refused}: see its log."
     if access := find_access_health(view):

@@ -20,8 +20,10 @@ from gorilla.service.ports import (
 )
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.snapshots.writer import SnapshotHealth
+from gorilla.values.expiry import ChainLink
 from gorilla.wire.cluster import (
     CertificateHealthBody,
+    ChainLinkBody,
     CheckBody,
     ClusterBody,
     HandoverBody,
@@ -46,6 +48,8 @@ class CertificateHealth(msgspec.Struct, frozen=True, kw_only=True):
     refused_since: datetime | None = None
     """The time since which the certificate files on disk have been unusable, or None if they are
     usable. The previously loaded certificate stays in use meanwhile."""
+    refusal: str | None = None
+    chain: tuple[ChainLink, ...] = ()
 
 
 class Readiness(msgspec.Struct, frozen=True):
@@ -333,4 +337,14 @@ def _certificate_body(health: CertificateHealth) -> CertificateHealthBody:
         left=round(health.left_s, 3),
         refused_since=None if refused is None else datetime_to_timestamp(refused),
         refused_since_ms=None if refused is None else datetime_to_ms(refused),
+        refusal=health.refusal,
+        chain=tuple(
+            ChainLinkBody(
+                subject=link.subject,
+                ends_at=datetime_to_timestamp(link.ends_at),
+                ends_at_ms=datetime_to_ms(link.ends_at),
+                lifetime=link.lifetime_s,
+            )
+            for link in health.chain
+        ),
     )

@@ -52,7 +52,7 @@ class MemberBody(WireBody, frozen=True, kw_only=True):
     vote."""
     lagging: bool = False
     """Whether the member lags far behind the majority, and so is not ready and refuses acquires.
-    Known on the leader and on the member itself."""
+    The other followers learn this from the leader, unless the leader runs 0.7.0."""
     slow_disk: bool = False
     """Whether the member's recent syncs were far slower than the leader's. Known on the leader
     only."""
@@ -93,8 +93,18 @@ class HistoryHealthBody(WireBody, frozen=True, kw_only=True):
     failing_since_ms: Milliseconds | UnsetType | None = UNSET
 
 
+class ChainLinkBody(WireBody, frozen=True, kw_only=True):
+    """A node's certificate, or that of a CA above it."""
+
+    subject: str
+    ends_at: Timestamp
+    ends_at_ms: Milliseconds
+    lifetime: float
+    """Seconds from the beginning of the certificate's validity to its end."""
+
+
 class CertificateHealthBody(WireBody, frozen=True, kw_only=True):
-    """The TLS certificate of the responding node."""
+    """The TLS certificate of the responding node. It ends with the earliest link of its chain."""
 
     ends_at: Timestamp
     ends_at_ms: Milliseconds
@@ -104,6 +114,10 @@ class CertificateHealthBody(WireBody, frozen=True, kw_only=True):
     """When the renewed certificate files became unusable; null while they are usable. The previous
     certificate is still served meanwhile, and an operator should act."""
     refused_since_ms: Milliseconds | None
+    refusal: str | None = None
+    """Why the renewed certificate files are unusable; null while they are usable."""
+    chain: tuple[ChainLinkBody, ...] = ()
+    """The certificate, followed by those of its CAs that the node's files contain."""
 
 
 class HandoverBody(WireBody, frozen=True, kw_only=True):

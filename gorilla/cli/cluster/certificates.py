@@ -1,17 +1,20 @@
-"""Reads a certificate's expiry time, the only X.509 field that the doctor needs.
+"""Reads the validity of a certificate and of its CAs, which is all that the doctor needs.
 
 Python's standard library exposes it only for a server certificate that passed verification.
 """
 
+import contextlib
 import socket
 import ssl
+from collections.abc import Iterable
 from datetime import UTC, datetime
-from typing import Final
+from typing import Any, Final, NamedTuple, cast
 
 from gorilla.cli.cluster.evidence import CertificateStatus
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import split_endpoint
 from gorilla.client.transports.tls import make_tls_context
+from gorilla.values.expiry import ChainLink
 from gorilla.values.files import FileError
 from gorilla.values.pem import read_der_certificates
 
@@ -60,8 +63,17 @@ class _DerReader:
         return content
 
 
-def parse_expiry(der: bytes) -> datetime:
-    """Return a certificate's expiry time (``notAfter``).
+class ParsedCertificate(NamedTuple):
+    """A certificate's validity, and its names in DER."""
+
+    issuer: bytes
+    begins_at: datetime
+    ends_at: datetime
+    subject: bytes
+
+
+def parse_certificate(der: bytes) -> ParsedCertificate:
+    """Return a certificate's names and validity.
 
     Args:
         der: The certificate in DER.
@@ -73,12 +85,13 @@ def parse_expiry(der: bytes) -> datetime:
     body = _DerReader(_DerReader(_DerReader(der).take(_SEQUENCE_TAG)).take(_SEQUENCE_TAG))
     if body.peek() == _VERSION_TAG:
         body.take()
-    for _ in range(3):  # serial number, algorithm, issuer
-        body.take()
+    _serial_number, _algorithm, issuer = body.take(), body.take(), body.take()
     validity = _DerReader(body.take(_SEQUENCE_TAG))
-    validity.take()  # the beginning of the validity
-    kind = validity.peek()
-    return _parse_asn1_time(kind, validity.take(_UTC_TIME_TAG, _GENERALIZED_TIME_TAG))
+    begins_at, ends_at = (
+        _parse_asn1_time(validity.peek(), validity.take(_UTC_TIME_TAG, _GENERALIZED_TIME_TAG))
+        for _ in range(2)
+    )
+    return ParsedCertificate(issuer, begins_at, ends_at, subject=body.take())
 
 
 def _parse_asn1_time(kind: int, content: bytes) -> datetime:
@@ -93,11 +106,11 @@ def _parse_asn1_time(kind: int, content: bytes) -> datetime:
 
 
 def read_certificate_file(name: str) -> CertificateStatus:
-    """Return the expiry of the first certificate in a file."""
+    """Return the expiry of the first certificate in a file, and of its CAs that follow it."""
     try:
-        return CertificateStatus(ends=parse_expiry(read_der_certificates(name)[0]))
-    except (FileError, CertificateError):
-        return CertificateStatus(ends=None)
+        return CertificateStatus(chain=_parse_chain(read_der_certificates(name)))
+    except FileError:
+        return CertificateStatus()
 
 
 def fetch_server_certificate(
@@ -111,35 +124,42 @@ def fetch_server_certificate(
             context = make_tls_context(settings)
             is_strict_here = ssl.VERIFY_X509_STRICT in context.verify_flags
             context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | strictness
-            ends = _expiry_or_none(_fetch_peer_certificate(url, context, timeout_s))
+            chain = _fetch_chain(url, context, timeout_s)
         except ssl.SSLCertVerificationError as error:
             failure = error.verify_message or str(error)
         except (OSError, ValueError):
             return None
         else:
             own = failure if is_strict_here else ""
-            return CertificateStatus(ends=ends, failure=own, strict_failure=failure)
+            return CertificateStatus(chain=chain, failure=own, strict_failure=failure)
     unchecked = make_tls_context(settings)
     unchecked.check_hostname = False
     unchecked.verify_mode = ssl.CERT_NONE
     try:
-        der = _fetch_peer_certificate(url, unchecked, timeout_s)
+        return CertificateStatus(chain=_fetch_chain(url, unchecked, timeout_s), failure=failure)
     except OSError:
-        return CertificateStatus(ends=None, failure=failure)
-    return CertificateStatus(ends=_expiry_or_none(der), failure=failure)
+        return CertificateStatus(failure=failure)
 
 
-def _fetch_peer_certificate(url: str, context: ssl.SSLContext, timeout_s: float) -> bytes:
+def _fetch_chain(url: str, context: ssl.SSLContext, timeout_s: float) -> tuple[ChainLink, ...]:
     place = split_endpoint(url)
     with (
         socket.create_connection((place.host, place.port), timeout_s) as plain,
         context.wrap_socket(plain, server_hostname=place.host) as secured,
     ):
-        return secured.getpeercert(binary_form=True) or b""
+        # The method is public only from Python 3.13 on.
+        chain = cast("Any", secured)._sslobj.get_verified_chain() or ()  # noqa: SLF001
+        return _parse_chain(ssl.PEM_cert_to_DER_cert(link.public_bytes()) for link in chain)
 
 
-def _expiry_or_none(der: bytes) -> datetime | None:
-    try:
-        return parse_expiry(der)
-    except CertificateError:
-        return None
+def _parse_chain(certificates: Iterable[bytes]) -> tuple[ChainLink, ...]:
+    """Return the links of the first certificate's chain, as far as they can be read."""
+    chain: list[ParsedCertificate] = []
+    with contextlib.suppress(CertificateError):
+        for found in map(parse_certificate, certificates):
+            if not chain or found.subject == chain[-1].issuer != chain[-1].subject:
+                chain.append(found)
+    return tuple(
+        ChainLink(link.ends_at, (link.ends_at - link.begins_at).total_seconds(), is_ca=depth > 0)
+        for depth, link in enumerate(chain)
+    )

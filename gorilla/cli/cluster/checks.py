@@ -3,7 +3,7 @@
 import statistics
 from collections import defaultdict
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 from math import inf
 from typing import Final, NamedTuple
 
@@ -48,10 +48,11 @@ from gorilla.diagnosis.problems import (
     find_access_health,
     gets_requests,
     is_up,
+    read_reported_chain,
 )
 from gorilla.text.quantities import format_count, format_duration
 from gorilla.text.shell import format_command, shell_join, shell_quote
-from gorilla.wire.access import EXPIRY_WARNING_S, is_expiring
+from gorilla.wire.access import EXPIRY_WARNING_S, CallerBody, is_expiring
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode
@@ -226,7 +227,7 @@ def _check_certificates(evidence: DoctorEvidence) -> Iterator[Finding]:
             )
     if evidence.settings.client_certificate is not None:
         certificate = evidence.settings.client_certificate
-        yield _check_certificate("client certificate", certificate, evidence.now)
+        yield check_certificate("client certificate", certificate, evidence.now)
 
 
 def _check_server_certificate(
@@ -240,10 +241,10 @@ def _check_server_certificate(
             "Issue the faulty certificate again (docs/operations/tls.md#strict-clients).",
         )
     if not (certificate.strict_failure and certificate.failure):
-        yield _check_certificate(subject, certificate, now)
+        yield check_certificate(subject, certificate, now)
 
 
-def _check_certificate(subject: str, certificate: CertificateStatus, now: datetime) -> Finding:
+def check_certificate(subject: str, certificate: CertificateStatus, now: datetime) -> Finding:
     if certificate.failure:
         text = f"Its certificate is not accepted: {certificate.failure.rstrip('.')}."
         return bad_finding(
@@ -253,7 +254,7 @@ def _check_certificate(subject: str, certificate: CertificateStatus, now: dateti
         return warning_finding(
             CheckCategory.TLS, subject, "The expiry date of its certificate can't be read."
         )
-    return check_certificate_expiry(subject, certificate.ends, now)
+    return check_certificate_expiry(subject, certificate.chain, now)
 
 
 def _check_reported_certificate(address: AddressProbeResult, now: datetime) -> Iterator[Finding]:
@@ -261,8 +262,14 @@ def _check_reported_certificate(address: AddressProbeResult, now: datetime) -> I
     health = None if address.view is None else address.view.certificate
     if health is None:
         return
-    if address.certificate is None:
-        yield check_certificate_expiry(address.label, now + timedelta(seconds=health.left), now)
+    chain, node_now = read_reported_chain(health)
+    served = address.certificate
+    seen = {link.ends_at for link in served.chain} if served and not served.failure else set()
+    # The node's copy of a CA may end earlier than this machine's.
+    if served is None or any(
+        link.is_expiring(now) and link.ends_at not in seen for link in chain[1:]
+    ):
+        yield check_certificate_expiry(address.label, chain, node_now)
     yield from check_certificate_renewal(address.label, health)
 
 
@@ -619,14 +626,20 @@ def check_tokens(evidence: DoctorEvidence) -> Iterator[Finding]:
             rotate = shell_join("gorilla", "token", "rotate", token.name)
             yield grade(CheckCategory.ACCESS, token.name, text, f"If it is still needed: {rotate}")
     own = evidence.caller
-    if own is None or own.expires_in is UNSET or own.expires_in > EXPIRY_WARNING_S:
-        return
     listed = {(token.name, token.expire_at_ms) for token in evidence.tokens}
-    if (own.identity, own.expire_at_ms) not in listed:
-        # Tokens of identity providers are meant to be short-lived.
-        grade = note_finding if ":" in (own.identity or "") else warning_finding
-        text = f"The token of this client expires in {format_duration(own.expires_in)}."
-        yield grade(CheckCategory.ACCESS, own.identity or "token", text, "Replace it before then.")
+    if own is not None and (own.identity, own.expire_at_ms) not in listed:
+        yield from check_own_token(own)
+
+
+def check_own_token(own: CallerBody) -> Iterator[Finding]:
+    """Yield a finding if this client's token expires within a week."""
+    if own.expires_in is UNSET or own.expires_in > EXPIRY_WARNING_S:
+        return
+    # Tokens of identity providers are meant to be short-lived.
+    is_due = ":" not in (own.identity or "") and is_expiring(own.expires_in, own.ttl or inf)
+    grade = warning_finding if is_due else note_finding
+    text = f"The token of this client expires in {format_duration(own.expires_in)}."
+    yield grade(CheckCategory.ACCESS, own.identity or "token", text, "Replace it before then.")
 
 
 # -- jobs

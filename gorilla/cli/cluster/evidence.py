@@ -14,6 +14,7 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.diagnosis.checks import NodeReport
+from gorilla.values.expiry import ChainLink
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.cluster import ClusterBody, MemberBody
 from gorilla.wire.findings import FindingBody
@@ -39,12 +40,17 @@ class ClusterViewSample(msgspec.Struct, frozen=True, kw_only=True):
 class CertificateStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The expiry and the verification result of a server or client certificate."""
 
-    ends: datetime | None
-    """The expiry time, or None if it can't be read."""
+    chain: tuple[ChainLink, ...] = ()
+    """The certificate, followed by its known CAs; empty if it can't be read."""
     failure: str = ""
     """The reason why this client rejects the certificate, or "" if it accepts the certificate."""
     strict_failure: str = ""
     """The reason why only strict clients, such as those on Python 3.13, reject the certificate."""
+
+    @property
+    def ends(self) -> datetime | None:
+        """When the earliest link expires, or None if that can't be read."""
+        return min((link.ends_at for link in self.chain), default=None)
 
 
 class LongWaitProbeResult(msgspec.Struct, frozen=True, kw_only=True):

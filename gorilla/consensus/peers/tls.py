@@ -20,6 +20,12 @@ from typing_extensions import override
 
 from gorilla.consensus.peers.handshake import LinkRefused, PeerInfo, Refusal, RefusalReason
 from gorilla.consensus.peers.link import Link
+from gorilla.tls.chains import (
+    EXPIRED_CODE,
+    NOT_YET_VALID_CODE,
+    ROOT_NEEDED_REMEDY,
+    UNTRUSTED_CA_CODES,
+)
 from gorilla.tls.files import TLS_FIRST_BYTE, CertificateFiles
 from gorilla.tls.names import member_names
 
@@ -32,11 +38,6 @@ _TLS_RECORD_BYTES_MAX: Final = 16 * 1024
 """Maximum payload size of one TLS record."""
 
 _ERROR_TEXT_CHARS_MAX: Final = 255
-
-_NOT_YET_VALID_CERT_CODE: Final = 9
-_EXPIRED_CERT_CODE: Final = 10
-_UNTRUSTED_CA_CODES: Final = frozenset({2, 18, 19, 20, 21})
-"""OpenSSL verification codes (X509_V_ERR_…) that mean that the issuing CA is not trusted."""
 
 
 class PeerTls:
@@ -377,14 +378,14 @@ def _error_to_refusal(error: ssl.SSLError) -> LinkRefused | None:
 
 
 def _explain_peer_certificate_error(error: ssl.SSLCertVerificationError) -> str:
-    if error.verify_code == _EXPIRED_CERT_CODE:
-        return "its certificate has expired: renew it"
-    if error.verify_code == _NOT_YET_VALID_CERT_CODE:
+    if error.verify_code == EXPIRED_CODE:
+        return "its certificate has expired: renew it, or replace its CA if that has expired"
+    if error.verify_code == NOT_YET_VALID_CODE:
         return "its certificate is not valid yet: compare the clocks of the two machines"
-    if error.verify_code in _UNTRUSTED_CA_CODES:
+    if error.verify_code in UNTRUSTED_CA_CODES:
         return (
-            "no CA in this node's tls.peer_ca_file has issued its certificate: add the "
-            "CA there, or issue the certificate again"
+            "no CA in this node's tls.peer_ca_file has issued its certificate, or the chain is "
+            f"incomplete: {ROOT_NEEDED_REMEDY}"
         )
     return f"its certificate is not accepted: {error.verify_message}"
 
@@ -392,8 +393,8 @@ def _explain_peer_certificate_error(error: ssl.SSLCertVerificationError) -> str:
 def _explain_own_certificate_error(reason: str) -> str:
     if "UNKNOWN_CA" in reason:
         return (
-            "no CA in its tls.peer_ca_file has issued this node's certificate: add the "
-            "CA there, or issue the certificate again"
+            "no CA in its tls.peer_ca_file has issued this node's certificate, or the chain is "
+            f"incomplete: {ROOT_NEEDED_REMEDY}"
         )
     if "EXPIRED" in reason:
         return "this node's certificate has expired, or the clocks differ: renew it"

@@ -175,7 +175,7 @@ def _pasted_text_warnings(overrides: Sequence[SettingOverride]) -> Iterator[str]
 
 
 def _certificate_notes(config: ClusterConfig) -> Iterator[str]:
-    """Yield notes on certificates that are not currently valid, or that strict clients reject."""
+    """Yield notes on certificates that are not currently valid, or that others would reject."""
     tls, now = config.tls, wall_time(SystemClock())
     if not tls.cert_file:
         return
@@ -184,6 +184,9 @@ def _certificate_notes(config: ClusterConfig) -> Iterator[str]:
     for name in filter(None, dict.fromkeys((tls.client_ca_file, tls.peer_ca_file))):
         if fault := find_validity_error(name, read_certificates(name), now):
             yield fault
+    files = CertificateFiles(tls.cert_file, tls.key_file, peer_ca_file=tls.peer_ca_file)
+    if refusal := files.find_peer_refusal():
+        yield refusal
     yield from find_strictness_warnings_for_node(
         tls.cert_file, tls.peer_ca_file, tls.client_ca_file
     )

@@ -268,7 +268,8 @@ METRICS: Final = (
     MetricDeclaration(
         "gauge",
         "tls_certificate_end_seconds",
-        "Expiry of this node's certificate, in seconds since 1970; NaN without TLS.",
+        "Expiry of this node's certificate, or of a CA above it if that is earlier, in seconds "
+        "since 1970; NaN without TLS.",
         lambda node: node.certificate.ends_at.timestamp() if node.certificate else None,
     ),
     MetricDeclaration(

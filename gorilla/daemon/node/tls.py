@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from cryptography.x509 import Certificate
@@ -12,6 +12,8 @@ from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.config.sections import TlsSection
 from gorilla.consensus.peers.network import PeerOptions
 from gorilla.consensus.peers.tls import PeerTls
+from gorilla.diagnosis.checks import check_certificate_expiry
+from gorilla.diagnosis.findings import FindingSeverity
 from gorilla.service.background import RecurringTimer
 from gorilla.service.cluster import CertificateHealth
 from gorilla.service.ports import Clock
@@ -23,6 +25,8 @@ log = logging.getLogger("gorilla.daemon.certificates")
 
 FILE_CHECK_INTERVAL_S: Final = 5.0
 """Interval at which the certificate files are checked for changes."""
+
+EXPIRY_LOG_INTERVAL: Final = timedelta(days=1)
 
 
 class NodeCertificate:
@@ -43,16 +47,19 @@ class NodeCertificate:
 
         """
         self._clock = clock
-        pair = settings.cert_file, settings.key_file
-        self._files = CertificateFiles(*pair, settings.client_ca_file, check, now=self._now)
-        # The peer connections load these files separately, and log any problem themselves.
-        self._peer_files = (
-            CertificateFiles(*pair, settings.peer_ca_file, check, now=self._now, is_quiet=True)
-            if settings.peer_ca_file
-            else None
+        self._files = CertificateFiles(
+            settings.cert_file,
+            settings.key_file,
+            settings.client_ca_file,
+            check,
+            peer_ca_file=settings.peer_ca_file,
+            now=self._now,
         )
+        if refusal := self._files.find_peer_refusal():
+            log.warning("%s", refusal)
         self.tls = ServerTlsConfig(self._files, is_required=settings.required)
         self._refused_since: datetime | None = None
+        self._expiry_logged_at: datetime | None = None
         self._refreshing = RecurringTimer(
             asyncio.get_running_loop(),
             "watch of certificate files",
@@ -65,14 +72,23 @@ class NodeCertificate:
         self._refreshing.start_now()
 
     def _refresh(self) -> None:
-        used = [files for files in (self._files, self._peer_files) if files is not None]
-        for files in used:
-            files.refresh()
+        if self._files.refresh():
+            self._expiry_logged_at = None
         self.tls.counts.file_checks += 1
-        if all(files.fault is None for files in used):
+        if self._files.fault is None:
             self._refused_since = None
         elif self._refused_since is None:
             self._refused_since = self._now()
+        self._log_coming_expiry()
+
+    def _log_coming_expiry(self) -> None:
+        now, logged_at = self._now(), self._expiry_logged_at
+        if logged_at is not None and abs(now - logged_at) < EXPIRY_LOG_INTERVAL:
+            return
+        finding = check_certificate_expiry("this node", self._files.chain, now)
+        if finding.grade is not FindingSeverity.OK:
+            self._expiry_logged_at = now
+            log.warning("this node needs a new certificate. %s %s", finding.text, finding.remedy)
 
     def stop(self) -> None:
         self._refreshing.stop()
@@ -82,6 +98,8 @@ class NodeCertificate:
             ends_at=self._files.ends_at,
             left_s=(self._files.ends_at - self._now()).total_seconds(),
             refused_since=self._refused_since,
+            refusal=self._files.fault,
+            chain=self._files.chain,
         )
 
     def _now(self) -> datetime:
@@ -142,8 +160,14 @@ def peer_tls(config: ClusterConfig, name: str) -> PeerTls | None:
     tls = config.tls
     if not (tls.cert_file and tls.peer_ca_file):
         return None
+    # NodeCertificate applies the same checks to these files, and reports the results.
     files = CertificateFiles(
-        tls.cert_file, tls.key_file, tls.peer_ca_file, make_member_name_check(config, name)
+        tls.cert_file,
+        tls.key_file,
+        tls.peer_ca_file,
+        make_member_name_check(config, name),
+        peer_ca_file=tls.peer_ca_file,
+        is_quiet=True,
     )
     return PeerTls(files, required=tls.required)
 

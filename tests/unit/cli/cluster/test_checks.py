@@ -28,6 +28,7 @@ from gorilla.diagnosis.findings import (
     build_diagnosis,
 )
 from gorilla.domain import limits
+from gorilla.values.expiry import ChainLink
 from gorilla.wire.cluster import HandoverBody, HistoryHealthBody, PaceBody, SnapshotHealthBody
 from tests.support.cli.cluster_views import certificate
 from tests.support.cli.doctor_cases import (
@@ -112,7 +113,7 @@ def test_down_member_is_a_problem_but_one_that_only_the_cli_cannot_reach_is_a_wa
 
 @pytest.mark.parametrize("others", [[], [node("n1", down=("n3",))], [node("n1"), node("n2")]])
 def test_remedy_for_a_rejected_certificate_does_not_say_to_start_the_node(others):
-    refused = CertificateStatus(ends=None, failure="certificate has expired")
+    refused = CertificateStatus(failure="certificate has expired")
     hidden = msgspec.structs.replace(silent_address("n3"), certificate=refused)
 
     *_, finding = (
@@ -385,7 +386,7 @@ def test_wait_cut_short_by_a_load_balancer_is_graded_bad(code, took_s, grade):
     [(-1, "bad"), (6.9, "bad"), (7.1, "warning"), (29.9, "warning"), (30.1, "ok")],
 )
 def test_certificate_is_graded_by_the_days_until_it_expires(days, grade):
-    ending = CertificateStatus(ends=NOW + timedelta(days=days))
+    ending = CertificateStatus(chain=(ChainLink(NOW + timedelta(days=days)),))
     seen = evidence(balancer("n1", "n2", certificate=ending), client_certificate=ending)
 
     told = found(check_endpoints(seen), CheckCategory.TLS)
@@ -398,7 +399,7 @@ def test_certificate_is_graded_by_the_days_until_it_expires(days, grade):
 
 def test_a_certificate_that_fails_verification_is_graded_bad():
     refused = CertificateStatus(
-        ends=NOW + timedelta(days=90), failure="it is signed by nobody we know"
+        chain=(ChainLink(NOW + timedelta(days=90)),), failure="it is signed by nobody we know"
     )
     told = found(check_endpoints(evidence(balancer("n1", certificate=refused))), CheckCategory.TLS)
 

@@ -7,7 +7,11 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 
-from gorilla.cli.cluster.certificates import CertificateError, parse_expiry, read_certificate_file
+from gorilla.cli.cluster.certificates import (
+    CertificateError,
+    parse_certificate,
+    read_certificate_file,
+)
 from gorilla.cli.cluster.doctor import (
     _find_member_at,
     _format_detail_suffix,
@@ -162,17 +166,17 @@ def test_truncated_or_corrupted_certificate_raises_only_certificate_error(tmp_pa
     text = make_certificate(tmp_path)
     body = "".join(text.splitlines()[1:-1])
     der = base64.b64decode(body)
-    whole = parse_expiry(der)
+    whole = parse_certificate(der)
 
     for size in range(len(der)):
         with pytest.raises(CertificateError):
-            parse_expiry(der[:size])
+            parse_certificate(der[:size])
     for place in range(len(der)):
         for bit in (0x01, 0x80):
             changed = bytearray(der)
             changed[place] ^= bit
             try:
-                parse_expiry(bytes(changed))
+                parse_certificate(bytes(changed))
             except CertificateError:
                 continue
-    assert parse_expiry(der) == whole
+    assert parse_certificate(der) == whole
