@@ -17,6 +17,8 @@ from cryptography.hazmat.primitives.asymmetric.types import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from gorilla.tls.chains import has_issued
+
 CA_VALIDITY_DAYS: Final = 3_650
 CERTIFICATE_VALIDITY_DAYS: Final = 825
 """The longest certificate lifetime that all TLS libraries accept (days)."""
@@ -50,7 +52,9 @@ class CertificateAuthority:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _build_subject(name)
         certificate = (
-            _create_certificate_builder(subject, subject, key.public_key(), now, days)
+            _create_certificate_builder(
+                subject, subject, key.public_key(), now, now + timedelta(days=days)
+            )
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_build_key_usage(is_ca=True), critical=True)
             .sign(key, hashes.SHA256())
@@ -123,10 +127,13 @@ class CertificateAuthority:
 
         """
         key = ec.generate_private_key(ec.SECP256R1())
-        days = (self.ends_at(now, days) - now).days
         builder = (
             _create_certificate_builder(
-                _build_subject(name), self._certificate.subject, key.public_key(), now, days
+                _build_subject(name),
+                self._certificate.subject,
+                key.public_key(),
+                now,
+                self.ends_at(now, days),
             )
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_build_key_usage(is_ca=False), critical=True)
@@ -191,7 +198,12 @@ def _build_chain(
     """
     chain = [certificate]
     while chain[-1].subject != chain[-1].issuer:
-        above = next((cert for cert in others if cert.subject == chain[-1].issuer), None)
+        # A file may still have an earlier CA of the same name.
+        above = max(
+            (cert for cert in others if cert.subject == chain[-1].issuer),
+            key=lambda cert: has_issued(cert, chain[-1]),
+            default=None,
+        )
         if above is None or above in chain:
             wanted = chain[-1].issuer.rfc4514_string()
             raise ValueError(f"the certificate of {wanted} is missing: add it to the file")
@@ -228,7 +240,7 @@ def _create_certificate_builder(
     issuer: x509.Name,
     key: ec.EllipticCurvePublicKey,
     now: datetime,
-    days: int,
+    ends_at: datetime,
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
@@ -237,7 +249,7 @@ def _create_certificate_builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now.astimezone(UTC) - _BACKDATING_PERIOD)
-        .not_valid_after(now.astimezone(UTC) + timedelta(days=days))
+        .not_valid_after(ends_at.astimezone(UTC))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 

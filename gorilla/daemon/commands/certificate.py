@@ -4,6 +4,7 @@ import argparse
 import re
 import sys
 from collections.abc import Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +23,7 @@ from gorilla.tls.authority import CertificateAuthority
 from gorilla.tls.strict import find_strictness_warnings_for_cas
 from gorilla.values.addresses import parse_host
 from gorilla.values.durations import parse_duration_s
+from gorilla.values.expiry import EXPIRY_WARNING_PERIOD
 from gorilla.values.lists import split_items
 from gorilla.values.pem import read_pem_certificates, read_pem_key
 from gorilla.values.secrets import redact_url
@@ -29,6 +31,11 @@ from gorilla.values.secrets import redact_url
 DAYS_MAX: Final = 1_000_000
 NAME_BYTES_MAX: Final = 64
 """Maximum length of a certificate's common name."""
+
+_NEW_CA_REMEDY: Final = (
+    "switch to another CA, as gorillad init --new-ca does "
+    "(docs/operations/tls.md#replace-the-certificate-authority)"
+)
 
 
 def declare_command(command: argparse.ArgumentParser) -> None:
@@ -57,7 +64,9 @@ def certificate(arguments: argparse.Namespace) -> int:
     name, hosts = _parse_common_name(arguments.name), parse_host_arguments(arguments.host)
     authority = load_authority(arguments.ca_cert, arguments.ca_key)
     directory: Path = arguments.directory
-    cert, key = authority.issue(name, hosts, wall_time(SystemClock()), arguments.days)
+    now = wall_time(SystemClock())
+    require_unexpired_ca(authority, now)
+    cert, key = authority.issue(name, hosts, now, arguments.days)
     files = {f"{name}.key": key, f"{name}.pem": cert}
     existing = [file for file in files if (directory / file).exists()]
     if existing:
@@ -65,6 +74,7 @@ def certificate(arguments: argparse.Namespace) -> int:
     write_private_files(directory, files, public=[f"{name}.pem"])
     sys.stdout.write(f"{directory / name}.pem and .key are written\n")
     print_ca_warnings(authority.certificates)
+    print_ca_expiry_warning(authority.ends_at(now), now)
     return ExitCode.DONE
 
 
@@ -86,6 +96,19 @@ def print_ca_warnings(authorities: bytes) -> None:
     sys.stderr.writelines(
         f"warning: {text}\n" for text in find_strictness_warnings_for_cas(authorities)
     )
+
+
+def print_ca_expiry_warning(ca_ends_at: datetime, now: datetime) -> None:
+    if ca_ends_at - now < EXPIRY_WARNING_PERIOD:
+        sys.stderr.write(
+            f"warning: the CA and all its certificates are valid only until "
+            f"{ca_ends_at:%Y-%m-%d %H:%M} UTC: {_NEW_CA_REMEDY}\n"
+        )
+
+
+def require_unexpired_ca(authority: CertificateAuthority, now: datetime) -> None:
+    if (ends_at := authority.ends_at(now)) <= now:
+        raise CommandError(f"the CA expired on {ends_at:%Y-%m-%d}: {_NEW_CA_REMEDY}")
 
 
 def _parse_common_name(text: str) -> str:

@@ -1,5 +1,6 @@
 """The certificate authority (CA) of a cluster directory, and the certificates that it issues."""
 
+import tempfile
 from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path
@@ -8,15 +9,19 @@ from typing import Final
 from cryptography import x509
 
 from gorilla.config import MemberConfig
-from gorilla.daemon.commands.certificate import load_authority
+from gorilla.daemon.commands.certificate import load_authority, require_unexpired_ca
 from gorilla.daemon.commands.init.directory import ClusterDirectory
 from gorilla.daemon.commands.init.members import CA_FOLDER
+from gorilla.daemon.commands.private_files import write_private_files
 from gorilla.daemon.failures import CommandError, ExitCode
 from gorilla.tls.authority import (
     CertificateAuthority,
     create_signing_request,
     extract_root_certificates,
 )
+from gorilla.tls.chains import find_handshake_error, trace_chain
+from gorilla.tls.files import CertificateError, CertificateFiles
+from gorilla.values.expiry import ChainLink
 from gorilla.values.pem import read_pem_certificates
 
 NEW_CA_FILE: Final = "ca-new.pem"
@@ -28,6 +33,7 @@ class CertificateIssuer:
 
     Attributes:
         chain: The certificates of the CA, up to the root; empty if none was given.
+        refusals: Why verification fails, by the file name of each certificate that was issued.
 
     """
 
@@ -39,6 +45,7 @@ class CertificateIssuer:
         self._directory, self._now = directory, now
         self._authority = load_authority(cert, key) if cert and key else None
         self.chain = self._authority.certificates if self._authority else _read_chain(cert)
+        self.refusals: dict[str, str] = {}
 
     def adopt_ca(self, cluster: str) -> None:
         """Make the cluster trust the given CA, or else a newly created one; archive the old CA."""
@@ -74,23 +81,63 @@ class CertificateIssuer:
         if not self.has_signing_ca:
             raise CommandError(
                 f"{name} needs a certificate, and {path / CA_FOLDER} has no ca.key: give "
-                "--ca-cert, and --ca-key if you have the key"
+                "--ca-cert, and --ca-key if you have the key. If the CA is lost, use --new-ca"
             )
         if not self.chain:
             self._authority = load_authority(
                 path / CA_FOLDER / "ca.pem", path / CA_FOLDER / "ca.key"
             )
             self.chain = self._authority.certificates
-        trusted = x509.load_pem_x509_certificates(files.get(NEW_CA_FILE, files["ca.pem"]))
+        roots = files.get(NEW_CA_FILE, files["ca.pem"])
+        trusted = x509.load_pem_x509_certificates(roots)
         if not set(trusted) & set(x509.load_pem_x509_certificates(self.chain)):
             raise CommandError("the cluster does not trust this CA: switch to it with --new-ca")
         for outdated in (f"{stem}.pem", f"{stem}.csr"):
             files.pop(outdated, None)
         if self._authority:
+            require_unexpired_ca(self._authority, self._now)
             issued = self._authority.issue(name, tuple(hosts), self._now)
             files[f"{stem}.pem"], files[key_file] = issued
+            if error := _verify_certificate(*issued, roots):
+                self.refusals[f"{stem}.pem"] = error
         else:
             files[f"{stem}.csr"], files[key_file] = create_signing_request(name, tuple(hosts))
+
+
+def _verify_certificate(certificate: bytes, key: bytes, roots: bytes) -> str | None:
+    """Return why a certificate fails the handshake with which nodes test new files, if it does."""
+    files = {"node.pem": certificate, "node.key": key, "ca.pem": roots}
+    with tempfile.TemporaryDirectory() as place:
+        write_private_files(Path(place), files)
+        try:
+            loaded = CertificateFiles(*(f"{place}/{name}" for name in files))
+        except CertificateError as error:
+            return str(error).replace(f"{place}/", "")
+    return find_handshake_error(loaded.server, loaded.client)
+
+
+def read_member_chains(directory: ClusterDirectory) -> list[ChainLink]:
+    """Return the links of all members' certificates, except those that are not signed yet."""
+    files = directory.files
+    return [
+        link
+        for member in directory.folders
+        for link in _trace_pem_chain(files.get(f"{member}/node.pem", b""), files["ca.pem"])
+    ]
+
+
+def find_ca_expiry(directory: ClusterDirectory, issuing_chain: bytes) -> datetime | None:
+    """Return when the members' earliest CA ends; without certificates, the CA that will sign."""
+    cas = [link for link in read_member_chains(directory) if link.is_ca]
+    links = cas or _trace_pem_chain(issuing_chain, directory.files["ca.pem"])
+    return min((link.ends_at for link in links), default=None)
+
+
+def _trace_pem_chain(presented: bytes, trusted: bytes) -> tuple[ChainLink, ...]:
+    try:
+        return trace_chain(*map(x509.load_pem_x509_certificates, (presented, trusted)))
+    except (ValueError, x509.InvalidVersion):
+        return ()  # the installer reports a missing or damaged file
 
 
 def unfinished_rotation_error(directory: ClusterDirectory) -> CommandError:

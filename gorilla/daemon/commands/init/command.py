@@ -18,12 +18,14 @@ from gorilla.daemon.commands.arguments import directory_path_type, file_path_typ
 from gorilla.daemon.commands.certificate import (
     add_ca_options,
     parse_host_arguments,
+    print_ca_expiry_warning,
     print_ca_warnings,
 )
 from gorilla.daemon.commands.init.certificates import (
     NEW_CA_FILE,
     CertificateIssuer,
     common_certificate_hosts,
+    find_ca_expiry,
     unfinished_rotation_error,
 )
 from gorilla.daemon.commands.init.database import (
@@ -183,7 +185,7 @@ def init(arguments: argparse.Namespace) -> int:
             f"cluster.toml and the folders disagree about {', '.join(unmatched)}: undo that edit, "
             "and use --add or --remove"
         )
-    chain = _issue_certificates(directory, config, hosts, arguments)
+    issuer = _issue_certificates(directory, config, hosts, arguments)
     wheel = arguments.wheel or _default_wheel(directory, is_upgrade=is_upgrade)
     release = collect_release_files(wheel)
     generated = _generate_files(directory, config, release)
@@ -205,12 +207,20 @@ def init(arguments: argparse.Namespace) -> int:
     _print_previous_wheel(previous_wheel)
     if is_upgrade or added or removed or NEW_CA_FILE in directory.files:
         steps += instructions.client_steps()
-    sys.stdout.write(readme if arguments.member else steps)
-    print_ca_warnings(chain or directory.files["ca.pem"])
+    sys.stdout.write(readme if arguments.member else steps + instructions.expiry_note())
+    _print_certificate_warnings(directory, issuer)
     is_untested = bool(url and arguments.no_migrate)
     for warning in find_database_warnings(database, folder, is_untested=is_untested):
         sys.stderr.write(f"warning: {warning}\n")
     return ExitCode.DONE
+
+
+def _print_certificate_warnings(directory: ClusterDirectory, issuer: CertificateIssuer) -> None:
+    print_ca_warnings(issuer.chain or directory.files["ca.pem"])
+    if ca_ends_at := find_ca_expiry(directory, issuer.chain):
+        print_ca_expiry_warning(ca_ends_at, wall_time(SystemClock()))
+    for file, error in issuer.refusals.items():
+        sys.stderr.write(f"warning: {file} fails verification: {error}\n")
 
 
 def _print_previous_wheel(wheel: Path | None) -> None:
@@ -314,8 +324,8 @@ def _issue_certificates(
     config: ClusterConfig,
     hosts: list[str],
     arguments: argparse.Namespace,
-) -> bytes:
-    """Issue the certificates that are missing or must be replaced; return their CA's chain."""
+) -> CertificateIssuer:
+    """Issue and verify the certificates that are missing or must be replaced."""
     issuer = CertificateIssuer(
         directory, wall_time(SystemClock()), arguments.ca_cert, arguments.ca_key
     )
@@ -325,10 +335,13 @@ def _issue_certificates(
     for member in config.members:
         if replaces_all or f"{member.name}/node.key" not in directory.files:
             issuer.issue_for_member(member, hosts)
+    if issuer.refusals and config.tls.peer_ca_file:
+        file, error = min(issuer.refusals.items())
+        raise CommandError(f"the nodes would refuse {file} from this CA: {error}")
     # A directory from 0.3.0 has no certificate for HAProxy, and can be refreshed without its CA.
     if replaces_all or ("haproxy.pem.key" not in directory.files and issuer.has_signing_ca):
         issuer.issue_for_load_balancer(hosts)
-    return issuer.chain
+    return issuer
 
 
 def _default_wheel(directory: ClusterDirectory, *, is_upgrade: bool) -> Path | None:

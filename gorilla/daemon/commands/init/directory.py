@@ -123,7 +123,10 @@ class ClusterDirectory:
     def load(cls, path: Path) -> "ClusterDirectory":
         """Load a directory that this or an earlier release created."""
         if not (path / "ca.pem").is_file() or not any(path.glob("*/env")):
-            raise CommandError(f"{path} is not from gorillad init: name the right --directory")
+            raise CommandError(
+                f"{path} is not from gorillad init: name the right --directory. If it is "
+                "lost, see docs/operations/production.md#recover-a-lost-cluster-directory"
+            )
         found = sorted(file for pattern in ("[!.]*", "[!.]*/[!.]*") for file in path.glob(pattern))
         stored = {}
         for file in filter(Path.is_file, found):
@@ -140,7 +143,10 @@ class ClusterDirectory:
         return directory
 
     def _move_shared_files_to_top(self) -> None:
-        """Move the shared files to the top level: up to 0.3.0, only the folders had copies."""
+        """Move the shared files to the top level.
+
+        Only the folders have them if the directory is from 0.3.0, or was recovered from the nodes.
+        """
         for name, content in self._stored.items():
             folder, _, file = name.rpartition("/")
             if folder not in self.folders or not (

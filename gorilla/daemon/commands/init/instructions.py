@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.config import ClusterConfig, MemberConfig
-from gorilla.daemon.commands.init.certificates import NEW_CA_FILE
+from gorilla.daemon.commands.init.certificates import NEW_CA_FILE, read_member_chains
 from gorilla.daemon.commands.init.directory import (
     CLIENT_FOLDER,
     WHEELHOUSE_FOLDER,
@@ -61,12 +61,28 @@ Give HAProxy and Prometheus the members' new addresses, from haproxy.cfg and pro
 docs/operations/membership.md). Rerun the client's line (below) for each machine that it installed.
 """
 
+_MEMBERS_FOR_ROLLING_RESTART_MIN: Final = 3
+
+_SMALL_CLUSTER_STEPS: Final = """
+With fewer than three members, the cluster pauses while a node restarts. So if you are growing to
+three, skip the following, and add the next member. Otherwise, give each earlier member the new
+cluster.toml, which restarts its node:
+
+{lines}"""
+
+_EXPIRY_NOTE: Final = """
+The nodes' certificates in this directory are valid until {end:%Y-%m-%d} (UTC){cause}.
+After that, every client fails. To be warned in time, see
+docs/operations/production.md#get-a-message-before-the-cluster-stops
+"""
+
 _WHEELHOUSE_NOTE: Final = """\
 The machines need no package index: the wheelhouse serves {machines}.
 """
 
 _CA_ROTATION_STEPS: Final = """\
 Switch to the new CA in three steps; no node restarts for it. Finish each step before the next.
+If the old certificates have expired, the client's line fails in step 1: run it after step 2.
 
 1. Trust both CAs. Rerun the client's line (below) for each machine that it installed. Give every
    other client, HAProxy and Prometheus this file, which now has both:
@@ -89,6 +105,9 @@ _README: Final = """\
 # Cluster {name}
 
 {steps}
+The web page is at {page}/. A browser warns unless it trusts the cluster's CA;
+docs/operations/production.md#open-the-web-page shows a safe way to open the page.
+
 To use the cluster from this machine:
 
     export GORILLA_ENDPOINTS={endpoints}
@@ -134,12 +153,21 @@ class InstallInstructions:
     def readme(self, steps: str) -> str:
         return _README.format(
             name=self._config.cluster.name,
-            steps=steps + self.client_steps(),
+            steps=steps + self.client_steps() + self.expiry_note(),
+            page=member_url(self._config, self._config.members[0]),
             endpoints=self._endpoints,
             here=self._here,
             init=f"gorillad init --directory {self._here}",
             keeping=_CA_KEY_ADVICE if f"{CA_FOLDER}/ca.key" in self._directory.files else "",
         )
+
+    def expiry_note(self) -> str:
+        links = read_member_chains(self._directory)
+        if not links:
+            return ""
+        end = min(link.ends_at for link in links)
+        ends_with_ca = any(link.is_ca and link.ends_at == end for link in links)
+        return _EXPIRY_NOTE.format(end=end, cause=", when their CA ends" if ends_with_ca else "")
 
     def steps(self, added: MemberConfig | None, removed: MemberConfig | None) -> str:
         """Return the instructions that bring the machines up to date with the directory."""
@@ -172,7 +200,19 @@ class InstallInstructions:
             text += _NEW_MEMBERS_STEPS
         else:
             text += _INSTALL_STEPS.format(lines=self._install_lines())
-        return f"{text}Then check the cluster:\n\n{self._cli_command_line('doctor')}"
+        text += f"Then check the cluster:\n\n{self._cli_command_line('doctor')}"
+        return text + self._small_cluster_steps(added, removed)
+
+    @property
+    def _survives_restart(self) -> bool:
+        return len(self._config.members) >= _MEMBERS_FOR_ROLLING_RESTART_MIN
+
+    def _small_cluster_steps(self, added: MemberConfig | None, removed: MemberConfig | None) -> str:
+        """Return the restarts after a change of members that the installer refuses unforced."""
+        if self._survives_restart or not (added or removed):
+            return ""
+        lines = self._install_lines(" --force", without=added)
+        return _SMALL_CLUSTER_STEPS.format(lines=lines) if lines else ""
 
     def client_steps(self) -> str:
         """Return the instructions for the machines that only run jobs."""
@@ -192,11 +232,13 @@ class InstallInstructions:
             change += [added.name, "--peer", added.peer, "--http", added.http]
             lines.append(self._install_line(added))
         lines.append(self._cli_command_line("cluster", *change, "--yes", "--watch"))
-        lines += [self._install_line(member) for member in self._config.members if member != added]
+        if self._survives_restart:
+            lines.append(self._install_lines(without=added))
         return "".join(lines)
 
-    def _install_lines(self, options: str = "") -> str:
-        return "".join(self._install_line(member, options) for member in self._config.members)
+    def _install_lines(self, options: str = "", without: MemberConfig | None = None) -> str:
+        members = (member for member in self._config.members if member != without)
+        return "".join(self._install_line(member, options) for member in members)
 
     def _install_line(self, member: MemberConfig, options: str = "") -> str:
         return self._folder_line(member.name, member.http_address.host, options)

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
-from cryptography.x509 import SubjectAlternativeName
+from cryptography.x509 import DNSName, NameConstraints, SubjectAlternativeName
 
 from gorilla.config import load_config, read_env_file
 from gorilla.config.database_url import read_database_url
@@ -19,6 +19,8 @@ from gorilla.daemon import command_line
 from gorilla.tls.files import CertificateFiles, read_certificates
 from tests.support import needs
 from tests.support.deploy.installing import placeholder_wheel
+from tests.support.deploy.site import commands_in
+from tests.support.security.chains import SERVER_ONLY, Issued
 from tests.support.tree import ROOT
 
 MEMBERS = ("n1=10.0.0.1", "n2=host-2.example", "n3=fd00::3")
@@ -549,3 +551,80 @@ def test_refresh_upgrades_a_0_3_0_directory_unless_the_node_configurations_diffe
     assert (made / "n2/node.key").read_text() == key
     assert (made / "n2/install.sh").exists()
     assert names_in(made / "haproxy.pem") == {"load-balancer", "locks.example"}
+
+
+def test_init_prints_the_web_page_and_the_end_of_the_certificates(tmp_path, capsys):
+    for arguments in (MEMBERS, ["--renew"]):
+        assert update(*arguments) == 0
+        end = read_certificates("gorilla-shop/n1/node.pem")[0].not_valid_after_utc
+        said = capsys.readouterr()
+        assert f"valid until {end:%Y-%m-%d} (UTC).\n" in said.out
+        assert "--new-ca" not in said.err
+
+    readme = (tmp_path / "gorilla-shop/README.md").read_text()
+    assert "The web page is at https://10.0.0.1:4000/" in readme
+
+
+OWN_CA = ("--ca-cert=own.pem", "--ca-key=own.key")
+
+
+@pytest.fixture
+def root(capsys):
+    """The company's root CA, from which the cluster ``shop`` has its certificates."""
+    ca = Issued("root CA")
+    ca.save(Path("own.pem"))
+    assert update("n1=10.0.0.1", *OWN_CA) == 0
+    capsys.readouterr()
+    return ca
+
+
+@pytest.mark.parametrize(
+    ("extensions", "end", "cause"),
+    [
+        ([], -2, "the CA expired on"),
+        ([SERVER_ONLY], 900, "clientAuth"),
+        ([NameConstraints([DNSName("corp.example")], None)], 900, "all of its names"),
+    ],
+)
+def test_ca_whose_certificates_would_be_refused_changes_nothing(
+    root, tmp_path, capsys, extensions, end, cause
+):
+    Issued("issuing CA", root, *extensions, days=(-400, end)).save(Path("own.pem"), root)
+    before = contents(tmp_path)
+
+    assert update("--renew", *OWN_CA) == 1
+    assert cause in capsys.readouterr().err
+    assert contents(tmp_path) == before
+
+
+def test_unusable_certificate_for_the_optional_balancer_is_only_a_warning(root, capsys):
+    Issued("issuing CA", root, NameConstraints([DNSName("n1")], None)).save(Path("own.pem"), root)
+
+    assert update("--renew", *OWN_CA) == 0
+    assert "warning: haproxy.pem fails verification" in capsys.readouterr().err
+
+
+def test_ending_ca_issues_until_its_last_second_with_a_warning(root, capsys):
+    issuing = Issued("issuing CA", root, days=(-400, 0.4))
+    issuing.save(Path("own.pem"), Issued("root CA"), root)
+
+    assert update("--renew", OWN_CA[0]) == 0
+    assert update("--renew", *OWN_CA) == 0
+    assert main(["certificate", "client", *OWN_CA]) == 0
+
+    said = capsys.readouterr()
+    assert said.err.count(f"valid only until {issuing.ends_at:%Y-%m-%d %H:%M} UTC") == 3
+    assert "when their CA ends" in said.out
+    assert read_certificates("gorilla-shop/n1/node.pem")[0].not_valid_after_utc == issuing.ends_at
+
+
+@pytest.mark.usefixtures("root")
+def test_restart_that_pauses_a_small_cluster_is_forced_and_optional(capsys):
+    changes = {"--add=n2=10.0.0.2": True, "--add=n3=10.0.0.3": False, "--remove=n3": True}
+    for change, is_small in changes.items():
+        assert update(change, *OWN_CA) == 0
+
+        printed = capsys.readouterr().out
+        [line] = re.findall(r"tar .* root@10\.0\.0\.1 .*", printed)
+        assert line.endswith(" --force") == is_small
+        assert (line in commands_in(printed)) != is_small
