@@ -38,6 +38,9 @@ def unpack(package: str, programs: Iterable[str], target: Path, suite: str | Non
         _run([*apt, "download", *{package, *re.findall(r"(?m)^Inst (lib\S+)", plan)}], scratch)
         for archive in Path(scratch).glob("*.deb"):
             _run(["dpkg", "--extract", str(archive), str(target)], scratch)
+    if (target / "bin").is_dir():  # Debian 12 has some programs there, where the wrappers go
+        shutil.copytree(target / "bin", target / "usr" / "bin", symlinks=True, dirs_exist_ok=True)
+        shutil.rmtree(target / "bin")
     libraries = ":".join(sorted({str(path.parent) for path in target.rglob("lib*.so*")}))
     for program in programs:
         for real in target.glob(f"usr/*bin/{program}"):

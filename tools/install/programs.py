@@ -1,6 +1,7 @@
 """``make programs``: installs the missing programs that tests need into the environment.
 
 ``--long`` adds those of ``make ci-long``; with names as arguments, only those programs count.
+``postgresql`` is such a name too.
 
 A program that can't be installed is no error: its tests are skipped.
 """
@@ -24,6 +25,7 @@ FAILURES_DIRECTORY: Final = PROGRAMS_DIRECTORY.with_name("failed")
 """A directory with a file for each package that failed to install, giving the date and the
 reason."""
 
+_POSTGRESQL: Final = "postgresql"
 _CANNOT_RUN_EXIT_CODES: Final = (126, 127)
 _TRIAL_TIMEOUT_S: Final = 300.0
 
@@ -32,9 +34,7 @@ def main(*only: str, is_long: bool = False) -> None:
     """Install what is missing for ``make ci``, or for ``make ci-long``, or of ``only``."""
     FAILURES_DIRECTORY.mkdir(parents=True, exist_ok=True)
     wanted: dict[str, list[str]] = {}
-    if unknown := set(only) - set(PROGRAMS):
-        sys.exit(f"unknown program {', '.join(sorted(unknown))}; choose from {', '.join(PROGRAMS)}")
-    for name in [one for one in only if not find(one)] if only else missing(is_long=is_long):
+    for name in _find_missing(only) if only else missing(is_long=is_long):
         program = PROGRAMS[name]
         if program.needs_system_package:
             say(f"tests that need {name} are skipped (Debian: apt-get install {program.debian})")
@@ -43,14 +43,22 @@ def main(*only: str, is_long: bool = False) -> None:
     with CondaForge(Path(sys.prefix)) as conda:
         no_data = PROGRAMS_DIRECTORY.with_name("no-data")
         with contextlib.suppress(EmbeddedPostgresError):  # the tests report it
-            if not only and not has_server(no_data):
+            if (not only or _POSTGRESQL in only) and not has_server(no_data):
                 _install_unless_failed_today(
-                    "postgresql", functools.partial(install_server, no_data, conda)
+                    _POSTGRESQL, functools.partial(install_server, no_data, conda)
                 )
         for package, names in wanted.items():
             _install_unless_failed_today(
                 package, functools.partial(_install, package, names, conda)
             )
+
+
+def _find_missing(names: Sequence[str]) -> list[str]:
+    """Return the missing programs among ``names``, apart from PostgreSQL."""
+    known = [*PROGRAMS, _POSTGRESQL]
+    if unknown := set(names) - set(known):
+        sys.exit(f"unknown program {', '.join(sorted(unknown))}; choose from {', '.join(known)}")
+    return [name for name in names if name in PROGRAMS and not find(name)]
 
 
 def _install_unless_failed_today(package: str, install: Callable[[], None]) -> None:

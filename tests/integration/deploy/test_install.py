@@ -111,6 +111,16 @@ def test_only_the_named_programs_are_installed(requested):
         programs.main("fsh")
 
 
+def test_postgresql_can_be_installed_by_name(requested, monkeypatch):
+    monkeypatch.setattr(programs, "has_server", lambda _data: False)
+    monkeypatch.setattr(programs, "install_server", lambda *_: requested.append("postgresql"))
+
+    programs.main("node")
+    programs.main("postgresql")
+
+    assert requested == ["nodejs", "postgresql"]
+
+
 def test_search_path_includes_usr_sbin(monkeypatch):
     monkeypatch.setenv("PATH", "/mine")
 
