@@ -6,6 +6,7 @@ import itertools
 import os
 import subprocess
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,8 @@ LATER_FORMAT = f"snapshot of format version {SNAPSHOT_VERSION}"
 SLOT = "slot-of-the-upgrade-test"
 TRANSIENT_REFUSALS = {"unreachable", "not_caught_up"}
 THIS = importlib.metadata.version("gorilla-lock")
+LAST_NEW_YEAR = f"{datetime.now(UTC).year}-01-01T00:00Z"
+"""The machines of a yearly job count as gone a week after a due time that they didn't start."""
 
 
 @pytest.fixture
@@ -291,7 +294,7 @@ def start_on_machine(url: str, machine: str) -> dict:
     provenance = encode_provenance_headers(
         JobProvenance(machine=machine, user="root", description="Backs up")
     )
-    request["startedAt"] = "2026-01-01T00:00Z"
+    request["startedAt"] = LAST_NEW_YEAR
     started = call(url, "POST", f"{LOCKS}/moved", request, headers=provenance).body
     if "token" in started:
         assert call(url, "DELETE", f"{LOCKS}/moved/{started['token']}?exitCode=0").status == 204
