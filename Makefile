@@ -255,7 +255,7 @@ test-chaos-limping:
 	@$(MAKE) test-chaos NEMESES="full or limping" ONCE=1 REPORT=chaos-report/limping
 
 test-chaos-mixed:
-	@$(MAKE) test-chaos MIXED=0.6.0 REPORT=chaos-report/mixed
+	@$(MAKE) test-chaos MIXED=0.7.0 REPORT=chaos-report/mixed
 
 test-lives-long:
 	@$(MAKE) test-lives SEEDS=$$((10 * $(or $(SEEDS),4)))

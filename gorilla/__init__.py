@@ -9,7 +9,7 @@ PYTEST_DONT_REWRITE: pytest would warn if a program loads this package before py
 
 import sys
 
-__version__ = "0.7.0.dev0"
+__version__ = "0.8.0.dev0"
 """The version, copied from ``pyproject.toml`` because reading the package metadata takes longer
 than acquiring a lock."""
 

@@ -14,4 +14,4 @@ images:
   # The image that you have built and pushed (docs/operations/containers.md).
   - name: gorilla
     newName: registry.example/gorilla
-    newTag: 0.7.0
+    newTag: 0.8.0

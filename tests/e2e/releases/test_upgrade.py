@@ -527,11 +527,12 @@ async def test_cluster_of_the_previous_feature_level_is_finalised_under_load(
     nodes, jobs, tmp_path_factory
 ):
     """The upgrade from the newest release finalises only if this build has a higher level."""
-    version = "0.5.0"
+    version = next(one for one in RELEASES if RELEASES[one].level == FEATURE_LEVEL - 1)
     old, level = released_build(version, tmp_path_factory), RELEASES[version].level
     await start_release(nodes, old, version)
     kept = acquire(nodes.url("n1"), "kept")
     use_level_5_features(nodes)
+    use_level_6_features(nodes)
 
     async with Load(nodes) as load:
         await finalise(load, jobs, old, level)

@@ -25,7 +25,7 @@ from tests.support.releases.builds import NEWEST, OLDER, RELEASES, released_buil
 from tests.support.releases.released_table import Log, effects
 from tests.support.selection import long, sized
 
-EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(15, 200)))
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(25, 200)))
 ENTRIES = 80
 
 
@@ -78,6 +78,8 @@ def test_every_log_entry_has_the_same_effects_as_in_each_published_version(
         wanted |= {"AcquireV5", "Superseded", "RenewedAll", "Paused", "ReleasedWithFailure"}
     if level > 5:
         wanted |= {"AcquireV6", "RegisterJobV6", "Departed"}
+    if level > 6:
+        wanted |= {"SetPolicyV7", "RenewAndLeaveGroup"}
     assert wanted <= set(+seen)
 
 

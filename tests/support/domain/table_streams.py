@@ -155,7 +155,13 @@ class _Draw(Draw):
         kinds = [self.labelled] * 4 + [self.choice] * 2 + [self.result] * 5 + [self.delay]
         if self.state.version >= 5:
             kinds += [self.current_job] * 4 + [self.extension_with_same_secret]
+        if self.state.version >= 7:
+            kinds += [self.policy_with_limit]
         return self.chance.choice(kinds)()
+
+    def policy_with_limit(self) -> c.UnkeyedCommand:
+        prefix = self.chance.choice([*PREFIXES, *SLOTS])
+        return c.SetPolicyV7(c.PolicyV7(prefix, limit=self.chance.randint(1, 3)))
 
     def extension_with_same_secret(self) -> c.UnkeyedCommand:
         holds = [hold for hold in self.state.holds if hold.group] or self.state.holds

@@ -34,6 +34,7 @@ RELEASES = {
     "0.4.0": Release("36595871229cd575184981133ff7c596daa0059e", 4),
     "0.5.0": Release("f4b112aca3adea3fc70044368fbb7e508c216140", 5),
     "0.6.0": Release("d2cec49973ceab08a7fb9ea7fce10e2e86644ba1", 6),
+    "0.7.0": Release("c07927e7f7960e9047811b4804b49e7298d73184", 7),
 }
 """Each also has a sample of its data and a list of its import paths in ``tests/released``."""
 

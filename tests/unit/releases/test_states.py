@@ -169,6 +169,7 @@ def test_the_newest_release_fixture_covers_every_section_of_its_snapshot_format(
     for part in ("checkpoints", "runs", "work", "delays", "gap_changes", "keys", "access"):
         assert any(getattr(table, part) for table in tables), part
     assert any(key.slot for table in tables for key in table.keys)
+    assert any(getattr(policy, "limit", 0) for table in tables for policy in table.policies)
     jobs = [job for table in tables for job in table.runs]
     assert any(job.pauses for job in jobs)
     assert any(run.failure for job in jobs for run in job.undone)
