@@ -110,7 +110,7 @@ def _verify_certificate(certificate: bytes, key: bytes, roots: bytes) -> str | N
     with tempfile.TemporaryDirectory() as place:
         write_private_files(Path(place), files)
         try:
-            loaded = CertificateFiles(*(f"{place}/{name}" for name in files))
+            loaded = CertificateFiles(f"{place}/node.pem", f"{place}/node.key", f"{place}/ca.pem")
         except CertificateError as error:
             return str(error).replace(f"{place}/", "")
     return find_handshake_error(loaded.server, loaded.client)

@@ -28,6 +28,7 @@ from gorilla.diagnosis.findings import (
     build_diagnosis,
 )
 from gorilla.domain import limits
+from gorilla.service.cluster import CertificateHealth, _certificate_body
 from gorilla.values.expiry import ChainLink
 from gorilla.wire.cluster import HandoverBody, HistoryHealthBody, PaceBody, SnapshotHealthBody
 from tests.support.cli.cluster_views import certificate
@@ -395,6 +396,18 @@ def test_certificate_is_graded_by_the_days_until_it_expires(days, grade):
         (grade, "127.0.0.9:4080"),
         (grade, "client certificate"),
     ]
+
+
+@pytest.mark.parametrize(("own_copy_days", "grades"), [(900, ["ok", "bad"]), (2, ["bad"])])
+def test_end_of_a_nodes_copy_of_the_ca_is_reported_once(own_copy_days, grades):
+    leaf = ChainLink(NOW + timedelta(days=90))
+    nodes_ca, own_ca = (ChainLink(NOW + timedelta(days=d), is_ca=True) for d in (2, own_copy_days))
+    health = CertificateHealth(ends_at=nodes_ca.ends_at, left_s=2 * 86_400, chain=(leaf, nodes_ca))
+    address = node("n1", certificate=_certificate_body(health))
+    served = CertificateStatus(chain=(leaf, own_ca))
+    seen = evidence(AddressProbeResult(**struct_fields(address, certificate=served)))
+
+    assert [one[0] for one in found(check_endpoints(seen), CheckCategory.TLS)] == grades
 
 
 def test_a_certificate_that_fails_verification_is_graded_bad():

@@ -340,6 +340,7 @@ def test_init_without_a_migration_warns_of_what_the_nodes_lack(made, capsys, mon
 @pytest.mark.parametrize(
     "names", ["n1", "n2 n3 n4", "n1-unchecked n1 n2-unchecked", f"if 1 backup A_b {'x' * 63}"]
 )
+@pytest.mark.needs("haproxy")
 def test_haproxy_accepts_servers_with_the_names_of_the_members(names):
     hosts = {name: f"127.0.0.{number}" for number, name in enumerate(names.split(), start=1)}
     assert main(["init", ",".join(map("=".join, hosts.items())), "--directory=c"]) == 0
@@ -628,3 +629,20 @@ def test_restart_that_pauses_a_small_cluster_is_forced_and_optional(capsys):
         [line] = re.findall(r"tar .* root@10\.0\.0\.1 .*", printed)
         assert line.endswith(" --force") == is_small
         assert (line in commands_in(printed)) != is_small
+
+
+@pytest.mark.usefixtures("root")
+def test_directory_from_a_nodes_files_is_renewed_with_the_companys_ca():
+    lost = Path("gorilla-shop").rename("lost")
+    kept = ("env", "cluster.toml", "cluster.secret", "ca.pem")
+    folder = Path("gorilla-shop/n1")
+    folder.mkdir(parents=True)
+    for name in (*kept, "node.pem", "node.key"):
+        shutil.copy(lost / "n1" / name, folder)
+    shutil.copy(folder / "ca.pem", folder.parent)
+
+    assert update("--refresh", "--renew", f"--wheel={os.environ['WHEEL']}", *OWN_CA) == 0
+
+    before = contents(lost / "n1")
+    changed = {path.name for path in before if (folder / path.name).read_bytes() != before[path]}
+    assert changed == {"node.pem", "node.key"}
