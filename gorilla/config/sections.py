@@ -324,8 +324,8 @@ class TlsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
     """The certificate authorities for client certificates (PEM). If empty, clients are not asked
     for a certificate."""
     peer_ca_file: str = ""
-    """The certificate authorities for the nodes' certificates (PEM). If empty, the links between
-    the nodes are not encrypted."""
+    """The root certificate authorities of the nodes' certificates (PEM); an intermediate alone is
+    not enough. If empty, the links between the nodes are not encrypted."""
     required: bool = False
     """Whether clients and nodes without TLS are refused. While it is false, they can connect with
     or without TLS, so that a running cluster can move to TLS node by node."""
