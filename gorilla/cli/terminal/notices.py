@@ -51,6 +51,7 @@ class SlowResponseNoticeClient(Client):
         **options: Any,
     ) -> None:
         """Create the client; ``say`` receives the message, and the output needs the modules."""
+        ThreadLeaseKeeper.preloads_at_once = False
         super().__init__(*endpoints, **options)
         self._say = say
         self._requester.endpoints.warn = lambda message: say(f"gorilla: warning: {message}")

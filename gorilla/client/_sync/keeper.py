@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextvars import Context
 from functools import partial
 from math import inf
-from typing import Final
+from typing import ClassVar, Final
 from weakref import ref
 
 from typing_extensions import override
@@ -43,8 +43,15 @@ MODULE_PRELOAD_DELAY_S: Final = 0.25
 
 
 class ThreadLeaseKeeper(LeaseKeeper):
+    preloads_at_once: ClassVar[bool] = True
+    """Whether the process's next client imports the lazily loaded modules, before any work begins.
+    The command line leaves that to the timer: it must start quickly, and does no busy work."""
+
     def __init__(self, requester: Requester) -> None:
         super().__init__(requester)
+        if self.preloads_at_once:
+            preload_lazy_modules()
+            ThreadLeaseKeeper.preloads_at_once = False
         self._pid = os.getpid()
         # Unlike the events and conditions of ``threading``, a queue can't be left locked by Ctrl-C.
         self._wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()

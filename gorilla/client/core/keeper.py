@@ -88,7 +88,7 @@ _LAZY_MODULES: Final = (
 )
 
 
-_import_lock: Final = threading.Lock()
+_import_lock: Final = threading.RLock()  # a signal handler or a fork hook may create a client
 # A forked child would wait for ever for a module that another thread was importing.
 os.register_at_fork(
     before=_import_lock.acquire,
@@ -103,7 +103,8 @@ def preload_lazy_modules(
     """Import the modules that a holder needs later, while importing is still possible.
 
     Later, the program may have run out of file descriptors, or a deployment may have replaced its
-    packages.
+    packages. And beside busy work, an import waits for the interpreter after each system call,
+    which can take longer than a lease.
     """
     for name in (*_LAZY_MODULES, *more):
         if is_cancelled():

@@ -78,6 +78,8 @@ sys.addaudithook(lambda event, _: event in {"socket.connect", "os.fork"} and see
 try:
     root.main(["run", "counted", "--", "true"])
 finally:
+    from gorilla.client import Client
+    Client()  # a run with a token creates such a second client
     print(*seen)
     print(*sys.modules)
 """

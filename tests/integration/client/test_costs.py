@@ -28,6 +28,7 @@ from gorilla.client.core import clock, keeper as schedule
 # Put off all work that depends on time, so that the counts are the same on a busy machine.
 keeper.MODULE_PRELOAD_DELAY_S = clock.CLOCK_COMPARISON_INTERVAL_S = 3_600
 schedule.TICK_INTERVAL_S_MAX = 3_600
+keeper.ThreadLeaseKeeper.preloads_at_once = False  # as in the command line
 gc.disable()
 client = Client(sys.argv[1])
 with client.lock("first", timeout=86_400):
@@ -56,11 +57,11 @@ LATE_PROGRAM = """
 import gc, sys, time  # weakref needs gc at the exit
 from gorilla.client import Client, LockLost
 client = Client(sys.argv[1])
+# Busy work would delay an import, and a deployment may remove the packages.
+sys.addaudithook(lambda event, details: event == "import" and print(details[0]))
+sys.meta_path.clear()
 held = [client.lock(name, timeout=6).acquire() for name in "abc"]
 client.force_release("c", "a test")
-while not hasattr(sys.modules.get("gorilla.wire.problem_body"), "ProblemBody"):
-    time.sleep(0.01)
-sys.meta_path.clear()  # as if a deployment had removed the packages
 token = held[0].token
 while held[0].token == token or not held[2].lost:
     time.sleep(0.01)
@@ -74,6 +75,7 @@ import gc, sys, time
 from gorilla.client import Client
 from gorilla.client._sync import keeper
 keeper.MODULE_PRELOAD_DELAY_S = 3_600
+keeper.ThreadLeaseKeeper.preloads_at_once = False
 client, losses = Client(sys.argv[1]), []
 held = [client.lock(name, timeout=6).acquire() for name in "ab"]
 sys.meta_path.clear()  # as if it had given up the right to read its packages
@@ -111,6 +113,7 @@ async def test_holder_needs_no_import_after_the_grant_for_extension_checkpoint_l
         done = await run(LATE_PROGRAM, api.base_url)
 
     assert [line[:3] for line in done.stderr.splitlines()] == ["'c'"], done.stderr
+    assert done.stdout == ""
 
 
 async def test_holder_works_even_if_its_lazy_imports_fail():
