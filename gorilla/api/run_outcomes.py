@@ -7,12 +7,13 @@ from typing import Any, Final
 import msgspec
 
 from gorilla.api.calls import ApiCall
-from gorilla.api.parameters import RequestParameter, choice_parameter, flag_parameter
+from gorilla.api.parameters import RequestParameter, choice_parameter
 from gorilla.api.router import parse_query
 from gorilla.domain.commands import ExplainedFailure, WorkOutcome
 from gorilla.service.locks.service import UnstartedWork
 from gorilla.wire.failure_text import FAILURE_HEADER, decode_failure_header
 from gorilla.wire.fields import QueryParser, ValidationErrors
+from gorilla.wire.membership import parse_query_flag
 from gorilla.wire.problems import ProblemError
 from gorilla.wire.results import (
     EXIT_CODE_MAX,
@@ -23,8 +24,18 @@ from gorilla.wire.results import (
     validate_signal_name,
 )
 
-FAILED_FLAG_PARAMETER: Final = flag_parameter(
-    "failed", "true: the outcome is failed, whatever else is given."
+
+def _normalise_flag(text: str) -> str:
+    """Translate the booleans of languages such as C# and PHP; a refusal would keep the lock."""
+    return {"1": "true", "0": "false"}.get(text, text.lower())
+
+
+FAILED_FLAG_PARAMETER: Final = RequestParameter(
+    "failed",
+    "true: the outcome is failed, whatever else is given.",
+    lambda text: text != "" and parse_query_flag(_normalise_flag(text)),  # PHP prints false as ""
+    {"type": "boolean", "default": False},
+    default=False,
 )
 
 OUTCOME_PARAMETERS: Final = (
@@ -55,7 +66,7 @@ _STARTED_PARAMETER: Final = RequestParameter(
     "started",
     "false: the work never began, so this run does not count for the attempts of its schedule.",
     # Earlier releases ignore this name, so no value may make a release fail.
-    lambda text: text != "false",
+    lambda text: _normalise_flag(text) != "false",
     {"type": "string", "examples": ["false"]},
     default=True,
 )
@@ -136,7 +147,9 @@ def _find_outcome_aliases(
     query = QueryParser(dict(found), errors)
     for one in OUTCOME_PARAMETERS:
         query.optional(one.name, one.rule, one.default)
-    return {} if errors else found
+    # A program's own report may have a number of failed items, which is no flag.
+    is_count = any(map(str.isdigit, found.get(FAILED_FLAG_PARAMETER.name, ())))
+    return {} if errors or is_count else found
 
 
 async def _read_body_as_query(call: ApiCall) -> dict[str, list[str]]:

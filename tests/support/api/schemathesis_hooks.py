@@ -20,7 +20,7 @@ pattern or a list. The format of outer holds is documented only in prose, so its
 any generated text of a valid length. The same goes for schedules, time zones and start times.
 
 Nodes treat null as an absent field, which the schemas do not say (gorilla/DESIGN.md), so null is
-replaced by a value that they reject.
+replaced by a value that they reject. So are the other spellings of a boolean in ``failed``.
 
 Waits are shortened, because a wait for a generated lock would only time out. Membership changes
 become dry runs, because the remaining requests need the cluster.
@@ -87,6 +87,7 @@ def before_call(context, case, **kwargs):
     adjust_departure(case)
     adjust_group_extension(case)
     adjust_policy_limit(case)
+    adjust_failed_flag(case)
     query = case.query or {}
     if case.path.startswith(MEMBERSHIP_PATHS) and query.get("dry_run", False) in (False, "false"):
         case.query = {**query, "dry_run": "true"}
@@ -149,6 +150,12 @@ def adjust_policy_limit(case) -> None:
     limit, holders_max = body.get("limit"), body.get("maxHolders")
     if is_valid_limit(limit) and is_valid_limit(holders_max):
         case.body = {**body, "limit": min(limit, holders_max)}
+
+
+def adjust_failed_flag(case) -> None:
+    failed = (case.query or {}).get("failed", False)
+    if not isinstance(failed, bool) and failed not in ("true", "false"):
+        case.query = {**case.query, "failed": "maybe"}
 
 
 def is_valid_limit(limit: object) -> bool:

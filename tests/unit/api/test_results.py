@@ -211,8 +211,8 @@ async def test_reading_saving_and_deleting_a_checkpoint_each_require_their_own_r
     ("query", "said"),
     [
         ("", {}),
-        ("failed=false", {}),
-        ("failed=true", {"outcome": "failed"}),
+        *((f"failed={no}", {}) for no in ("false", "False", "0", "")),
+        *((f"failed={yes}", {"outcome": "failed"}) for yes in ("true", "True", "TRUE", "1")),
         ("exitCode=0", {"outcome": "succeeded", "exitCode": 0}),
         ("exitCode=3", {"outcome": "failed", "exitCode": 3}),
         ("exitCode=0&signal=SIGTERM", {"outcome": "failed", "exitCode": 0, "signal": "SIGTERM"}),
@@ -263,12 +263,22 @@ async def test_a_release_with_an_unparsable_outcome_frees_the_lock_but_records_n
 
 
 @on_virtual_time
+async def test_a_number_of_failed_items_in_a_release_body_is_not_the_flag():
+    api = Api()
+    token = (await api.acquire())["token"]
+
+    await api.ask("DELETE", f"locks/db/{token}?exitCode=0", sent=99, failed=1)
+
+    assert api.last_event()["outcome"] == "succeeded"
+
+
+@on_virtual_time
 async def test_invalid_outcome_parameters_are_all_reported():
     api = Api()
 
-    refused = await api.release(await api.acquire(), "outcome=ok&exitCode=-9&signal=a%20b")
+    refused = await api.release(await api.acquire(), "outcome=ok&exitCode=-9&signal=a%20b&failed=2")
 
-    assert invalid_fields(refused) == ["outcome", "exitCode", "signal"]
+    assert invalid_fields(refused) == ["outcome", "exitCode", "signal", "failed"]
 
 
 @pytest.mark.parametrize("table", [at_version_2, raised])

@@ -91,6 +91,9 @@ async def test_a_standby_is_refused_after_the_last_attempt_and_the_named_command
     ("query", "state", "then"),
     [
         ("started=false", "pending", "ran"),
+        ("started=False", "pending", "ran"),
+        ("started=0", "pending", "ran"),
+        ("started=", "failed", EXHAUSTED),
         ("started=false&exitCode=127", "failed", "ran"),
         ("started=false&exitCode=0", "ok", "already_done"),
         ("started=true&exitCode=127", "failed", EXHAUSTED),
