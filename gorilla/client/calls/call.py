@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from functools import cache
 from math import isfinite
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 from weakref import ref
 
 import msgspec
@@ -56,7 +56,37 @@ _PERCENT_ESCAPES: Final = [
 ]
 _BASE64_TO_URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 
-_encode_json: Final = msgspec.json.Encoder().encode
+_TIME_FIELDS: Final = ("hour", "minute", "second", "microsecond", "tzinfo", "fold")
+_DATE_FIELDS: Final = {
+    "date": ("year", "month", "day"),
+    "datetime": ("year", "month", "day", *_TIME_FIELDS),
+    "time": _TIME_FIELDS,
+}
+
+
+def convert_date_subclass(value: Any) -> object:  # noqa: ANN401  whatever msgspec can't encode
+    """Convert a subclass of a date or time to its base class, which msgspec encodes.
+
+    A label must not depend on the class, and ``isoformat`` writes UTC differently.
+
+    Raises:
+        TypeError: The value is something else, or is missing, like ``NaT`` of pandas.
+
+    """
+    # By name, because freezegun replaces the imported classes with its subclasses.
+    bases = [
+        kind
+        for kind in type(value).__mro__
+        if kind.__module__ == "datetime" and kind.__name__ in _DATE_FIELDS
+    ]
+    if not bases or value != value:  # noqa: PLR0124
+        raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+    if getattr(value, "nanosecond", 0):  # the base class would drop them
+        return value.isoformat()
+    return bases[0](**{name: getattr(value, name) for name in _DATE_FIELDS[bases[0].__name__]})
+
+
+_encode_json: Final = msgspec.json.Encoder(enc_hook=convert_date_subclass).encode
 
 _decoder_lock: Final = threading.RLock()
 # Otherwise a forked child could inherit a half-prepared type, and a lock that is held by a thread

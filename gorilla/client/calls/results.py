@@ -11,6 +11,7 @@ from gorilla.client.calls.call import (
     Query,
     build_read_call,
     build_write_call,
+    convert_date_subclass,
     decode_empty,
     mark_required_feature,
     mark_unsafe_without_key,
@@ -37,7 +38,7 @@ def encode_checkpoint(value: object) -> msgspec.Raw:
     """
     require_json("checkpoint", value)
     try:
-        text = parse_compact_json(msgspec.json.encode(value))
+        text = parse_compact_json(msgspec.json.encode(value, enc_hook=convert_date_subclass))
     except TypeError as error:
         raise TypeError(f"checkpoint: must be a JSON value ({error})") from None
     except (FieldRuleError, UnicodeError, RecursionError) as error:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla import keep_old_names
+from gorilla.client.calls.call import convert_date_subclass
 from gorilla.client.calls.options import normalise_reason, pop_recurrence_options
 from gorilla.client.core.acquire import LockAcquirer, LockSpec, PendingAcquisition
 from gorilla.client.core.cleanup import lock_keys
@@ -172,6 +173,14 @@ _OPTION_TYPES: Final[dict[str, tuple[Any, str]]] = {
 """The allowed types of each option besides None, and their description for error messages."""
 
 
+def _convert_name(value: object) -> object:
+    """Convert a value as JSON does, or return None; programs often use UUIDs and dates as names."""
+    try:
+        return to_builtins(value, enc_hook=convert_date_subclass)
+    except TypeError:
+        return None
+
+
 def _validate_options(options: LockOptions | AsyncLockOptions) -> dict[str, Any]:
     """Validate the names and types of ``options``, and return them as a dict."""
     if unknown := options.keys() - AsyncLockOptions.__optional_keys__:
@@ -184,8 +193,7 @@ def _validate_options(options: LockOptions | AsyncLockOptions) -> dict[str, Any]
             if isinstance(value, timedelta) and _OPTION_TYPES[name] is _SECONDS_OPTION_TYPE:
                 given[name] = value.total_seconds()
                 continue
-            # JSON encodes a UUID or a date as a string, and programs often use those as names.
-            given[name] = to_builtins(value, enc_hook=bool) if kinds is str else None
+            given[name] = _convert_name(value) if kinds is str else None
             if not isinstance(given[name], str) or isinstance(value, bytes):
                 raise make_type_error(name, words, value)
     return given

@@ -3,12 +3,14 @@
 import subprocess
 import sys
 import uuid
-from datetime import timedelta
+from datetime import UTC, date, datetime, time, timedelta
+from zoneinfo import ZoneInfo
 
 import pytest
 
-from gorilla.client import AsyncClient, Client, LockHeld, WaitTimeout
+from gorilla.client import AlreadyDone, AsyncClient, Client, LockHeld, WaitTimeout
 from gorilla.client.calls.options import normalise_reason
+from gorilla.client.calls.results import encode_checkpoint
 from tests.support.client.memory import MemoryClient, client, holders
 from tests.support.service.node import on_virtual_time
 
@@ -140,3 +142,40 @@ def test_a_decorated_coroutine_passes_mypy(tmp_path):
     done = subprocess.run(mypy, capture_output=True, text=True, timeout=300, check=False)
 
     assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "more"),
+    [
+        (date, (2025, 5, 4), {}),
+        (datetime, (2025, 5, 4, 22, 0, 0, 5), {}),
+        (datetime, (2025, 5, 4, 22), {"tzinfo": UTC}),
+        (datetime, (2025, 10, 26, 2, 30), {"tzinfo": ZoneInfo("Europe/Berlin"), "fold": 1}),
+        (time, (22, 30), {}),
+    ],
+)
+@on_virtual_time
+async def test_subclass_of_a_date_is_sent_exactly_like_its_base_class(kind, fields, more):
+    plain, value = kind(*fields, **more), type("Frozen", (kind,), {})(*fields, **more)
+    one = client()
+
+    async with one.lock("db", timeout=30, once_for=value, metadata=[value]) as held:
+        await held.save_checkpoint({"at": value})
+
+        assert bytes((await held.status()).metadata).decode() == f'["{held.label}"]'
+        assert held.checkpoint == {"at": held.label}
+    with pytest.raises(AlreadyDone):
+        await one.lock("db", timeout=30, once_for=plain).acquire()
+
+
+def test_subclass_of_a_date_keeps_its_nanoseconds_and_a_missing_date_is_refused():
+    """These behave like ``Timestamp`` and ``NaT`` of pandas."""
+    text = "2025-05-04T00:00:00.000000001"
+    precise = type("Precise", (datetime,), {"nanosecond": 1, "isoformat": lambda _: text})
+    missing = type("Missing", (datetime,), {"__ne__": lambda *_: True})
+
+    assert bytes(encode_checkpoint(precise(2025, 5, 4))).decode() == f'"{text}"'
+    with pytest.raises(TypeError, match="checkpoint: must be a JSON value"):
+        encode_checkpoint(missing(1, 1, 1))
+    with pytest.raises(TypeError, match="once_for"):
+        Client(URLS).lock("db", timeout=30, once_for=missing(1, 1, 1))
