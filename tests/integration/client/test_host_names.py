@@ -25,6 +25,7 @@ from tests.support.client.scripted import problem
 from tests.support.client.stub_server import Stub, answers, is_silent, stub
 from tests.support.network.streams import serving
 from tests.support.network.tls import make_certificate
+from tests.support.waiting import eventually
 
 ADDRESSES = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 NO_QUORUM = answers(
@@ -217,6 +218,24 @@ async def test_concurrent_extensions_stay_a_batch_in_an_outage(dns):
         await asyncio.gather(*(send_once(face, locks.extend(name, "t", 60)) for name in "abc"))
 
     assert sorted(request.method for request in node.requests[1:]) == ["POST", "PUT"]
+
+
+async def test_lookup_that_ends_too_late_for_its_request_replaces_the_last_address(kind, dns):
+    extend, moved = locks.extend("a", "t", 60), Stub(DONE_AND_CLOSED)
+    async with (
+        stub(DONE_AND_CLOSED) as node,
+        serving(moved.serve, None, ADDRESSES[1], int(node.url.rpartition(":")[2])),
+        open_client(kind, dns.name_url(node.url)) as face,
+    ):
+        await send_once(face, ACQUIRE)
+        dns.outage, dns.addresses = HANG, ADDRESSES[1:2]
+        await send_once(face, extend)
+        dns.hang_ended.set()
+        await eventually(lambda: all(one.name != "gorilla-names" for one in threading.enumerate()))
+        dns.hang_ended.clear()
+        await send_once(face, extend)
+
+    assert (len(node.requests), len(moved.requests)) == (2, 1)
 
 
 async def test_no_such_name_forgets_the_last_address(kind, dns):
