@@ -578,8 +578,9 @@ def elect(
     lost, the command and all its descendants are terminated before anybody else can lead, and this
     process becomes a candidate again.
 
-    If the command exits by itself, this process exits with the same code. If a signal kills the
-    command, this process remains the leader until all the command's descendants have exited.
+    If the command exits by itself, this process exits with the same code. If the command fails or
+    is killed, its descendants are terminated first, unless you use --wait-all or have asked this
+    process to stop.
     """
     try:
         resource = election_lock_name(name)

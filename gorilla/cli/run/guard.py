@@ -218,6 +218,8 @@ class _GuardLoop:
         tree.poll_exits()
         if message.number in TERMINATION_SIGNALS:
             self._leftovers.record_signal(now_s(), message.number)
+        if message.is_stop_request:
+            self._leftovers.record_stop_request()
         if tree.code is not None and message.to_group:
             (tree.signal_outside_group if message.has_group else tree.signal_all)(message.number)
         elif not message.has_group:
@@ -257,7 +259,9 @@ class _GuardLoop:
         raise_priority(self._command.inherited.niceness)
         self._plan = plan
         self._tree = ProcessTree(pid, self._command.group)
-        self._leftovers = LeftoverProcessTracker(waits_for_all=message.waits_for_all)
+        self._leftovers = LeftoverProcessTracker(
+            waits_for_all=message.waits_for_all, is_election=message.is_election
+        )
         self._signals_command_only, self._withheld_signals = message.signals_command_only, set()
         self._killing_since_s = None
         self._is_termination_reported = self._is_stuck_reported = False
@@ -271,6 +275,8 @@ class _GuardLoop:
         self._send_withheld_signals(tree)
         if self._finish_if_all_exited(tree):
             return
+        if self._leftovers.should_terminate(now_s()):
+            self._plan.terminate(now_s(), TerminationReason.COMMAND_FAILED)
         step = self._plan.due_signal(now_s())
         if step is DueSignal.TERM:
             self._report_termination(self._plan)
@@ -295,7 +301,9 @@ class _GuardLoop:
             tree.reap_command()
         else:
             return False
-        self._link.send(Ended(tree.code, self._plan.why, rest, tree.is_killed))
+        # A failed command has exited by itself, so its own result counts.
+        why = None if self._plan.why is TerminationReason.COMMAND_FAILED else self._plan.why
+        self._link.send(Ended(tree.code, why, rest, tree.is_killed))
         self._tree, self._plan = None, None
         return True
 

@@ -154,7 +154,9 @@ class LockedJob:
         )
         guard = start_guard(command)
         os.environ.update(inherited)  # only the guard passes variables on to the command
-        self.wrapper = WrapperLoop(guard, has_terminal=has_terminal, say=self.say)
+        self.wrapper = WrapperLoop(
+            guard, has_terminal=has_terminal, say=self.say, is_election=options.is_election
+        )
 
     def __enter__(self) -> Self:
         """Return this job; its guard process exits when the ``with`` block ends."""

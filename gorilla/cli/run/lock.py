@@ -25,7 +25,12 @@ from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import extract_instance_id
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import LOCK_WAIT_S_MIN
-from gorilla.client.core.wait import NO_WAIT, LongPoll
+from gorilla.client.core.wait import (
+    NO_WAIT,
+    OUTAGE_BACKOFF_S_MAX,
+    LongPoll,
+    campaign_continues_after,
+)
 from gorilla.client.errors import (
     CoolingDown,
     GorillaError,
@@ -332,6 +337,9 @@ class JobLockAcquirer:
             except (Unavailable, LockLost) as error:
                 # LockLost too: during an outage, the session or a delayed grant may expire.
                 failure = error
+            except RequestRefused as error:
+                self._pause_campaign_or_raise(error)
+                continue
             # Prefer OutcomeUnknown: another error would claim that no attempt had an effect.
             self._give_up_unless_wait_continues(unknown or failure)
             if self._note_outage() and not has_warned:
@@ -339,6 +347,15 @@ class JobLockAcquirer:
                 has_warned = True
             if self._aborted.wait(ACQUIRE_RETRY_S):
                 raise failure
+
+    def _pause_campaign_or_raise(self, error: RequestRefused) -> None:
+        """Apply the rule of a candidate's wait to its other requests, as for a new session."""
+        requester = self._client._requester  # noqa: SLF001  not for programs
+        if not (self._options.is_election and campaign_continues_after(requester, error)):
+            raise error
+        requester.endpoints.note_outage(now_s(), str(error))
+        if self._aborted.wait(OUTAGE_BACKOFF_S_MAX):
+            raise error
 
     def _give_up_unless_wait_continues(self, error: GorillaError) -> None:
         """Raise ``error`` if no time is left for a retry, or yield to a newer start of the job."""

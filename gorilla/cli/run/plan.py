@@ -106,6 +106,8 @@ class TerminationReason(enum.StrEnum):
     """The command has reached its maximum runtime."""
     INTERRUPTED = "interrupted"
     """Ctrl-C was pressed several times."""
+    COMMAND_FAILED = "command failed"
+    """A leader's command has failed by itself, and has left descendants."""
 
 
 class DueSignal(enum.Enum):
@@ -217,11 +219,15 @@ class LeftoverProcessTracker:
     If a command exits by itself, it may leave a daemon, which is not waited for. If a command was
     terminated, its descendants may still work on the protected resource, so the lock is held until
     they have exited too.
+
+    Neither suits an election whose command has failed: the descendants would work beside the next
+    leader, or keep the lock for ever. So they are terminated, unless the run was asked to stop.
     """
 
-    def __init__(self, *, waits_for_all: bool) -> None:
+    def __init__(self, *, waits_for_all: bool, is_election: bool = False) -> None:
         """With ``waits_for_all``, always wait for all descendants, however the command ends."""
         self._waits_for_all = waits_for_all
+        self._terminates_after_failure = is_election and not waits_for_all
         self._is_signalled = False
         self._code: int | None = None
         self._ended_s = inf
@@ -233,6 +239,14 @@ class LeftoverProcessTracker:
         """Whether to wait for the processes that the command leaves running."""
         was_ended = self._code is not None and signal_from_exit_code(self._code) is not None
         return self._waits_for_all or self._is_signalled or was_ended
+
+    @property
+    def _terminates_leftovers(self) -> bool:
+        return self._terminates_after_failure and self._code not in {None, 0}
+
+    def record_stop_request(self) -> None:
+        """Record that the run was asked to stop, so that its processes may take their time."""
+        self._terminates_after_failure = False
 
     def record_signal(self, now_s: float, signum: int) -> None:
         """Record that a termination signal was sent to the command or its descendants."""
@@ -255,7 +269,12 @@ class LeftoverProcessTracker:
 
     def should_stop_waiting(self, now_s: float) -> bool:
         """Return whether to stop waiting for the processes that the command left running."""
-        return not self._waits_for_leftovers and now_s >= self._ended_s + LATE_SIGNAL_WAIT_S
+        leaves_running = not (self._waits_for_leftovers or self._terminates_leftovers)
+        return leaves_running and now_s >= self._ended_s + LATE_SIGNAL_WAIT_S
+
+    def should_terminate(self, now_s: float) -> bool:
+        """Return whether to terminate the processes that the command left running."""
+        return self._terminates_leftovers and now_s >= self._ended_s + LATE_SIGNAL_WAIT_S
 
     def is_report_due(self, now_s: float) -> bool:
         """Return whether to list the remaining processes now; true at most twice per run."""
@@ -266,7 +285,5 @@ class LeftoverProcessTracker:
 
     def next_wakeup_s(self) -> float:
         """Return when the tracker must be checked next, unless an event comes first."""
-        return min(
-            self._report_at_s,
-            inf if self._waits_for_leftovers else self._ended_s + LATE_SIGNAL_WAIT_S,
-        )
+        only_waits = self._waits_for_leftovers and not self._terminates_leftovers
+        return min(self._report_at_s, inf if only_waits else self._ended_s + LATE_SIGNAL_WAIT_S)

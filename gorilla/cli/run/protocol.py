@@ -32,6 +32,8 @@ class Start(Message, frozen=True):
     """The longest runtime of the command, or None for no limit."""
     signals_command_only: bool = False
     """Whether forwarded signals spare the command's descendants while the command runs."""
+    is_election: bool = False
+    """Whether the command is a leader's, whose descendants must not outlive its failure."""
 
 
 class Extend(Message, frozen=True):
@@ -55,6 +57,8 @@ class Forward(Message, frozen=True):
     to_group: bool
     has_group: bool = False
     """Whether the terminal has already sent the signal to the whole process group."""
+    is_stop_request: bool = False
+    """Whether the signal asks the run to stop, which the SIGHUP of a reload does not."""
 
 
 class Started(Message, frozen=True):

@@ -120,7 +120,12 @@ class WrapperLoop:
     """
 
     def __init__(
-        self, guard: GuardHandle, *, has_terminal: bool, say: Callable[[str], None]
+        self,
+        guard: GuardHandle,
+        *,
+        has_terminal: bool,
+        say: Callable[[str], None],
+        is_election: bool = False,
     ) -> None:
         """Take over the signals of this process, which must have no other threads yet.
 
@@ -128,12 +133,14 @@ class WrapperLoop:
             guard: The guard of the command.
             has_terminal: Whether there is a terminal, so that the command is in our process group.
             say: A function that shows a message to the user.
+            is_election: Whether this process is a candidate, which outlives reloads and terms.
 
         """
         self._guard = guard
         self._timing = TerminationTiming(0, 0)
         self._has_terminal = has_terminal
         self._say = say
+        self._is_election = is_election
         ignored = {n for n in FORWARDED_SIGNALS if signal.getsignal(n) is signal.SIG_IGN}
         self._signals = SignalReader(FORWARDED_SIGNALS - ignored)
         self._selector = DeadlineSelector()
@@ -185,13 +192,19 @@ class WrapperLoop:
         while now_s() < until_s:
             ready = self._selector.wait_until(until_s)
             for received in self._read_signals(ready):
-                if received.number in TERMINATION_SIGNALS:
-                    raise WaitAborted(received.number)
-                self._suspend_on_ctrl_z(received)
+                self._handle_signal_while_idle(received)
             if self._guard.link.fileno() in ready and self._guard.link.receive() is None:
                 raise CommandError("The guard of the command was killed.", ExitCode.SOFTWARE)
             if file in ready:
                 return
+
+    def _handle_signal_while_idle(self, received: ReceivedSignal) -> None:
+        is_reload = received.number == signal.SIGHUP and not self._has_terminal
+        if is_reload and self._is_election:
+            self._say("got SIGHUP, but a standby has no command to reload; still waiting")
+        elif received.number in TERMINATION_SIGNALS:
+            raise WaitAborted(received.number)
+        self._suspend_on_ctrl_z(received)
 
     def handle_lock_lost(self, _error: LockLost | None = None) -> None:
         """Terminate the command because the lock is lost. May be called from any thread."""
@@ -231,7 +244,15 @@ class WrapperLoop:
         self._end, self._is_loss_reported, self._command = None, False, 0
         self.deadline_s = now_s() + lease_remaining()
         deadline = to_cross_process_time(self.deadline_s)
-        start = Start(deadline, timing, added, waits_for_all, max_runtime_s, signals_command_only)
+        start = Start(
+            deadline,
+            timing,
+            added,
+            waits_for_all,
+            max_runtime_s,
+            signals_command_only,
+            self._is_election,
+        )
         self._guard.link.send(start)
         self._overdue_s = inf if max_runtime_s is None else now_s() + max_runtime_s
         while (
@@ -352,17 +373,21 @@ class WrapperLoop:
                 )
             case EndingNotice(why):
                 self._overdue_s = inf  # the guard enforces the termination from here on
-                kill_after_s = self._timing.kill_after_s
-                self._say(
-                    f"{TERMINATION_MESSAGES[why]}; the command is asked to stop, "
-                    f"and is killed after {kill_after_s:.3g} s at the latest"
-                )
+                self._report_termination(why)
             case Stuck(who):
                 self._report_unkillable_processes(who)
             case LeftoversNotice(who, code):
                 self._report_leftover_processes(who, code)
             case Started(pid):
                 self._command = pid
+
+    def _report_termination(self, why: TerminationReason) -> None:
+        has_exited = why is TerminationReason.COMMAND_FAILED
+        who = "each process that it has left" if has_exited else "the command"
+        self._say(
+            f"{TERMINATION_MESSAGES[why]}; {who} is asked to stop, "
+            f"and is killed after {self._timing.kill_after_s:.3g} s at the latest"
+        )
 
     def _report_unkillable_processes(self, processes: tuple[ProcessInfo, ...]) -> None:
         self._say(
@@ -398,16 +423,16 @@ class WrapperLoop:
 
     def _forward_signal(self, received: ReceivedSignal) -> None:
         """Forward a signal to the command, unless the terminal has sent it to the whole group."""
-        if received.number in TERMINATION_SIGNALS and (
+        is_stop_request = received.number in TERMINATION_SIGNALS and (
             received.number != signal.SIGHUP or self._is_terminal_gone()
-        ):
+        )
+        if is_stop_request:
             self.termination_signal = received
         is_key = self._has_terminal and received.from_terminal
         has_group = is_key and self._command != 0
         if not has_group or received.number in TERMINATION_SIGNALS:
-            self._guard.link.send(
-                Forward(received.number, received.number in PROCESS_GROUP_SIGNALS, has_group)
-            )
+            to_group = received.number in PROCESS_GROUP_SIGNALS
+            self._guard.link.send(Forward(received.number, to_group, has_group, is_stop_request))
         if is_key and received.number == signal.SIGINT:
             self._count_ctrl_c()
         self._suspend_on_ctrl_z(received)
@@ -473,6 +498,7 @@ TERMINATION_MESSAGES: Final = {
     TerminationReason.WRAPPER_GONE: "the lock is no longer held",
     TerminationReason.GUARD_GONE: "the guard of the command was killed",
     TerminationReason.OVERDUE: "the --max-runtime has passed",
+    TerminationReason.COMMAND_FAILED: "the command has failed",
 }
 _GUARD_LATE_MESSAGE: Final = "the guard of the command did not act in time, so both were killed"
 _TAKEOVER_MESSAGES: Final = {

@@ -225,3 +225,27 @@ def test_sighup_to_a_running_command_schedules_no_report_of_running_processes():
     run.record_signal(6, signal.SIGHUP)
 
     assert run.next_wakeup_s() == inf
+
+
+@pytest.mark.parametrize("code", [1, 128 + signal.SIGKILL])
+@pytest.mark.parametrize("was_reloaded", [False, True])
+def test_leftovers_of_a_failed_leader_are_terminated(code, was_reloaded):
+    run = LeftoverProcessTracker(waits_for_all=False, is_election=True)
+    if was_reloaded:
+        run.record_signal(5, signal.SIGHUP)
+    run.record_exit(10, code)
+
+    assert not run.should_terminate(10)  # a request to stop may still be on its way
+    assert run.next_wakeup_s() == 10 + LATE_SIGNAL_WAIT_S
+    assert run.should_terminate(10 + LATE_SIGNAL_WAIT_S)
+    assert not run.should_stop_waiting(1000)
+
+
+@pytest.mark.parametrize("case", ["run", "wait-all", "success", "stopped"])
+def test_other_leftovers_are_not_terminated(case):
+    run = LeftoverProcessTracker(waits_for_all=case == "wait-all", is_election=case != "run")
+    run.record_exit(10, 0 if case == "success" else 1)
+    if case == "stopped":
+        run.record_stop_request()
+
+    assert not run.should_terminate(1000)
