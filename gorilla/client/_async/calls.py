@@ -92,7 +92,12 @@ class AsyncEvents:
         await self._event_watch.close()
 
     async def __aenter__(self) -> Self:
-        """Return the iterator itself; it is closed at the end of the block."""
+        """Return the iterator itself; it is closed at the end of the block.
+
+        Without ``after``, this connects, so that no event in the block is missed. If connecting
+        fails, the first request for an event raises the error.
+        """
+        await self._event_watch.start()
         return self
 
     async def __aexit__(
@@ -496,17 +501,18 @@ class AsyncPlainCalls:
             owner: Only events of this owner's holds and waits.
             types: Only events of these types, such as ``acquired``; a :class:`GapEventBody`, which
                 reports missed events, is never filtered out.
-            after: The number of the event to resume after, or None to start now.
+            after: The number of the event to resume after, or None to start now: when the
+                ``async with`` block is entered, or else at the first request for an event.
             positions: Whether to yield a :class:`PositionEventBody` with the current event number
                 when the stream has skipped events that don't match the filters. This is for
                 programs that store that number to resume later. The iterator's ``last_id`` is
                 updated either way.
 
         """
-        from gorilla.client.core.events import EventWatch
+        from gorilla.client._async.events import AsyncEventWatch
 
         return AsyncEvents(
-            EventWatch(self._requester, prefix, owner, types, after, positions=positions)
+            AsyncEventWatch(self._requester, prefix, owner, types, after, positions=positions)
         )
 
     async def ready(self, endpoint: str | None = None, *, leader: bool = False) -> ReadyBody:

@@ -94,7 +94,12 @@ class Events:
         run_now(self._event_watch.close())
 
     def __enter__(self) -> Self:
-        """Return the iterator itself; it is closed at the end of the block."""
+        """Return the iterator itself; it is closed at the end of the block.
+
+        Without ``after``, this connects, so that no event in the block is missed. If connecting
+        fails, the first request for an event raises the error.
+        """
+        run_now(self._event_watch.start())
         return self
 
     def __exit__(
@@ -498,7 +503,8 @@ class PlainCalls:
             owner: Only events of this owner's holds and waits.
             types: Only events of these types, such as ``acquired``; a :class:`GapEventBody`, which
                 reports missed events, is never filtered out.
-            after: The number of the event to resume after, or None to start now.
+            after: The number of the event to resume after, or None to start now: when the
+                ``with`` block is entered, or else at the first request for an event.
             positions: Whether to yield a :class:`PositionEventBody` with the current event number
                 when the stream has skipped events that don't match the filters. This is for
                 programs that store that number to resume later. The iterator's ``last_id`` is

@@ -9,8 +9,9 @@ import msgspec
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.calls.call import build_request_target, decoder
-from gorilla.client.core.ports import HttpResponse, ResponseLost, Stream
+from gorilla.client.core.ports import HttpResponse, ResponseLost, Stream, WrongEventLoop
 from gorilla.client.core.retry import Requester, send_with_retries
+from gorilla.client.errors import GorillaError, Unavailable
 from gorilla.wire.events import PositionEventBody, StreamBody
 
 EVENT_STREAM_MEDIA_TYPE: Final = "text/event-stream"
@@ -121,6 +122,31 @@ class EventWatch:
         self._endpoint = ""
         self._empty_streams = 0
         self._pause_s = 0.0
+        self._start_error: Exception | None = None
+
+    async def start(self) -> None:
+        """Fix the position of a watch that has none; :meth:`next_event` raises any failure."""
+        try:
+            await self._read_opening_position()
+        except (GorillaError, WrongEventLoop, TypeError, ValueError) as error:
+            self._start_error = error
+        except BaseException:
+            await self._disconnect()  # the block is not entered, so nothing else would
+            raise
+
+    async def _read_opening_position(self) -> None:
+        now_s, settings = self._requester.now_s, self._requester.settings
+        until_s = now_s() + settings.deadline_s
+        while self.last_id is None and not (self._pending or self.is_closed):
+            if now_s() >= until_s:
+                raise Unavailable(
+                    f"the event stream did not begin within {settings.deadline_s:g} s; "
+                    "if there is a proxy, it must not buffer responses"
+                )
+            await self._receive(settings.attempt_s)
+        is_position_next = self._pending and isinstance(self._pending[0].event, PositionEventBody)
+        if is_position_next and not self._positions:
+            self.last_id = self._pending.popleft().number
 
     async def next_event(self) -> StreamBody | None:
         """Return the next event, or None once the watch is closed.
@@ -130,20 +156,32 @@ class EventWatch:
             Unavailable: No node could serve the stream in time. The next call resumes the watch.
 
         """
+        error, self._start_error = self._start_error, None
+        if error is not None and not self.is_closed:
+            raise error
         while not self.is_closed:
             if self._pending:
                 event = self._advance_and_filter_event(self._pending.popleft())
                 if event is not None:
                     return event
-            elif self._stream is None:
-                await self._connect()
             else:
-                await self._read(self._stream)
+                await self._receive(STREAM_IDLE_TIMEOUT_S)
         return None
 
     async def close(self) -> None:
         """Close the stream; safe to call repeatedly."""
         self.is_closed = True
+        await self._disconnect()
+
+    async def _receive(self, silence_s: float) -> None:
+        """Connect, or read once; a stream counts as broken after ``silence_s`` without data."""
+        if self._stream is None:
+            await self._connect()
+        else:
+            await self._read(self._stream, silence_s)
+
+    async def _disconnect(self) -> None:
+        """End all I/O of the watch."""
         await self._close_stream()
 
     def _advance_and_filter_event(self, received: ServerEvent) -> StreamBody | None:
@@ -181,9 +219,9 @@ class EventWatch:
         self._stream = opened.stream
         return opened.response
 
-    async def _read(self, stream: Stream) -> None:
+    async def _read(self, stream: Stream, silence_s: float) -> None:
         try:
-            data = await stream.read(STREAM_IDLE_TIMEOUT_S)
+            data = await stream.read(silence_s)
             events = self._reader.feed(data)
         except (ResponseLost, EventTooLargeError):
             await self._fail_over()

@@ -244,3 +244,41 @@ def test_response_that_is_not_an_event_stream_is_rejected():
 
     with pytest.raises(Unavailable, match="not an event stream, but 'text/html'"):
         take(make_watch(io), 1)
+
+
+def test_entering_the_block_fixes_the_position_without_consuming_an_event():
+    opening = stream(b"retry: 1500\n\n", frame(5, "position") + frame(6))
+    io = ScriptedIo([stream(b""), opening, stream(frame(7))])
+
+    with Events(make_watch(io)) as events:
+        assert events.last_id == 5
+        assert numbers([next(events), next(events)]) == [6, 7]
+
+
+def test_entering_the_block_leaves_the_opening_position_to_a_program_that_wants_it():
+    io = ScriptedIo([stream(frame(5, "position"), frame(6))])
+
+    with Events(make_watch(io, positions=True)) as events:
+        assert len(io.attempts) == 1
+        assert next(events) == PositionEventBody(number=5)
+
+
+def test_entering_the_block_with_a_position_sends_nothing():
+    io = ScriptedIo([refused()])
+
+    with Events(make_watch(io, after=0)):
+        assert io.attempts == []
+
+
+@pytest.mark.parametrize(
+    ("failures", "error"),
+    [([problem(Code.INVALID_REQUEST)], InvalidRequest), ([stream()] * 3, Unavailable)],
+    ids=["refused", "silent"],
+)
+def test_failure_while_entering_the_block_is_raised_by_the_first_next_only(failures, error):
+    io = ScriptedIo([*failures, stream(frame(1))])
+
+    with Events(make_watch(io)) as events:
+        with pytest.raises(error):
+            next(events)
+        assert next(events).number == 1
