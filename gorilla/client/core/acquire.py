@@ -693,7 +693,7 @@ class LockAcquirer:
         if is_behind or now_s() - hold.sent_s > SLOW_GRANT_LEASE_FRACTION * left_s:
             await extension.refresh()
         if spec.max_lifetime_s is not None:
-            hold.ends_s = now_s() + spec.max_lifetime_s
+            hold.limit_lifetime(now_s() + spec.max_lifetime_s)
         if (lost := hold.look(now_s())) is None:
             return
         if isinstance(hold.trouble, Unavailable) and (not spec.session or spec.session.is_held):

@@ -469,6 +469,7 @@ class HoldBase(HoldView):
             is_extended = await extension.send(extension.next_call(timeout_s), deadline_s)
             while extension.group_timeout_s_min:
                 is_extended = await extension.send(extension.next_call(timeout_s), deadline_s)
+            self._hold.limit_lifetime(self._hold.ends_s)  # the program may extend beyond the limit
         if is_extended and self._hold.is_held:
             await self._after_extension()
 

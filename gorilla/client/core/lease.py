@@ -78,7 +78,7 @@ class Hold(Struct):
             heartbeats extend the hold.
         sent_s: The send time of the request from which ``expires_s`` is counted.
         expires_s: Until when the cluster has confirmed the lease.
-        ends_s: The end of the maximum lifetime, beyond which the hold is not extended.
+        ends_s: The end of the maximum lifetime, at which the hold is lost even if its lease lasts.
         session: The lease state of the session that the lock is held in.
         is_disclosed: Whether the program has read this session's id, and may have passed it on.
         remote: Outlives this object, because the cluster may still have a hold that has ended here.
@@ -111,8 +111,9 @@ class Hold(Struct):
 
     @property
     def until_s(self) -> float:
-        """The time until which the hold is guaranteed, considering its session too."""
-        return self.expires_s if self.session is None else min(self.expires_s, self.session.until_s)
+        """The time until which the hold is guaranteed, considering its lifetime and session."""
+        until_s = self.expires_s if self.ends_s == inf else min(self.expires_s, self.ends_s)
+        return until_s if self.session is None else min(until_s, self.session.until_s)
 
     @property
     def is_held(self) -> bool:
@@ -138,15 +139,26 @@ class Hold(Struct):
         self.sent_s = max(self.sent_s, sent_s)
         self.remote.until_s = self.expires_s + self.timeout_s  # a response may get lost
 
+    def limit_lifetime(self, ends_s: float) -> None:
+        """End the hold at ``ends_s``, but not within the timeout that the program has requested."""
+        self.ends_s = max(ends_s, min(self.expires_s, self.sent_s + self.timeout_s))
+
     def remaining_s(self, now_s: float) -> float:
         """Return the seconds for which the hold is still guaranteed; 0 once it has ended."""
         return max(0.0, self.until_s - now_s) if self.standing is LeaseState.HELD else 0.0
 
     def next_extension_s(self) -> float:
-        """Return when the next extension is due; ``inf`` if an extension would gain nothing."""
-        if self.expires_s >= self.ends_s or self.timeout_s == inf:
+        """Return when the next extension is due; ``inf`` if an extension would gain nothing.
+
+        The holder's own timeout sets the pace even if it has taken over a longer lease. The cluster
+        refuses to shorten that lease, but its response reveals a loss.
+        """
+        until_s = self.sent_s + self.timeout_s
+        if self.expires_s < until_s:  # noqa: PLR1730  ``min`` would add a call to every hold
+            until_s = self.expires_s
+        if until_s >= self.ends_s or self.timeout_s == inf:
             return inf
-        return self.sent_s + (self.expires_s - self.sent_s) * EXTEND_AFTER_LEASE_FRACTION
+        return self.sent_s + (until_s - self.sent_s) * EXTEND_AFTER_LEASE_FRACTION
 
     def extension_timeout_s(self, now_s: float) -> float:
         """Return the timeout to request now (seconds), capped by the maximum lifetime."""
@@ -181,7 +193,7 @@ class Hold(Struct):
             return self.lose(LossReason.SESSION)
         if self.session is not None and self.session.standing is LeaseState.RELEASED:
             return self.lose(LossReason.SESSION)
-        if now_s >= self.expires_s:
+        if now_s >= self.expires_s or now_s >= self.ends_s:
             if self.timeout_s == inf and self.ends_with_session:
                 return self.lose(LossReason.SESSION)
             had_its_time = self.expires_s >= self.ends_s

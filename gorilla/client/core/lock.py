@@ -115,7 +115,8 @@ class LockOptions(TypedDict, total=False):
     extend: bool
     """Whether to extend the lock in the background; True by default."""
     max_lifetime: float | timedelta | None
-    """Maximum total time for which the lock is extended (seconds); after that, the lock is lost."""
+    """Maximum total time for which the lock is extended (seconds); after that, the lock is lost.
+    The first ``timeout``, and that of your own ``extend()``, always count in full."""
     on_lost: OnLost | None
     """A function that is called once, with the :class:`LockLost` error, if the lock is lost. It
     runs in a background thread or task of the client, or in your own if one of your calls detects
