@@ -389,12 +389,18 @@ class LockBase(HoldContextManagerBase[H]):
             is_own = held._caller == acquisition.caller.number and not held._is_lost_or_released
             return is_own and (held._is_exclusive or not can_share)
 
-        stops_loop = self._spec.wait_s is None and registry.owners.would_block_event_loop()
-        if stops_loop and all(
-            any(map(is_own_obstacle, registry.find_holds(choice))) for choice in choices
-        ):
+        if self._spec.wait_s is not None or not registry.owners.would_block_event_loop():
+            return
+        obstacles = [list(filter(is_own_obstacle, registry.find_holds(one))) for one in choices]
+        if all(any(held._has_open_block for held in holds) for holds in obstacles):
             error._remedy = "a wait would block this thread's event loop for ever; use AsyncClient"
             raise error
+        if all(obstacles):  # the program may have handed the hold to another thread
+            log.warning(
+                "this thread waits for %r, which it has acquired itself: its event loop is blocked "
+                "until another thread releases that hold; use AsyncClient",
+                error.resource,
+            )
 
     async def _reserve_for_generated_owner(self, acquisition: PendingAcquisition) -> str:
         """Reserve the locks, and return the owner name; a new name queues behind the caller.

@@ -279,20 +279,37 @@ async def test_task_that_closes_its_client_inside_a_block_is_cancelled_only_afte
         ({"owner": "job", "reuse": False}, {"owner": "job", "reuse": False}),
     ],
 )
-async def test_thread_with_an_event_loop_refuses_an_endless_wait_for_its_own_hold(held, wanted):
+async def test_thread_with_an_event_loop_refuses_an_endless_wait_for_its_own_block(held, wanted):
     async def handle_second_request(client: Client) -> None:
-        first = client.lock("db", timeout=600, **held).acquire()
-        for lock in (
-            client.lock("db", timeout=600, wait=None, **wanted),
-            client.locks(["log", "db"], timeout=600, wait=None, **wanted),
-            client.lock_any(["db"], timeout=600, wait=None, **wanted),
-        ):
-            with pytest.raises(AlreadyHeld, match="AsyncClient"):
-                lock.acquire()
-        first.release()
+        with contextlib.ExitStack() as first_request:
+            first_request.enter_context(client.lock("db", timeout=600, **held))
+            for lock in (
+                client.lock("db", timeout=600, wait=None, **wanted),
+                client.locks(["log", "db"], timeout=600, wait=None, **wanted),
+                client.lock_any(["db"], timeout=600, wait=None, **wanted),
+            ):
+                with pytest.raises(AlreadyHeld, match="AsyncClient"):
+                    lock.acquire()
 
     async with running_api() as api, blocking(api) as client, asyncio.timeout(20):
         await asyncio.to_thread(asyncio.run, handle_second_request(client))
+
+
+@pytest.mark.parametrize("owner", [None, "job"])
+async def test_thread_with_an_event_loop_waits_for_a_hold_that_it_has_handed_on(owner, caplog):
+    async def acquire_twice(client: Client) -> None:
+        lock = client.lock("db", timeout=600, wait=None, owner=owner)
+        handed_on.append(lock.acquire())
+        lock.acquire().release()
+
+    handed_on: list[Any] = []
+    async with running_api() as api, blocking(api) as client:
+        loop = asyncio.create_task(asyncio.to_thread(asyncio.run, acquire_twice(client)))
+        await eventually(lambda: loop.done() or "event loop" in caplog.text)
+        await asyncio.to_thread(handed_on[0].release)
+        await loop
+
+    assert "until another thread releases" in caplog.text
 
 
 async def test_thread_with_an_event_loop_still_waits_where_the_wait_can_end():
