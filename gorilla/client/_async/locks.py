@@ -13,7 +13,7 @@ from typing_extensions import Unpack, override
 from gorilla.client._async.bases import AsyncExitBase, CancellingHold, TaskLockBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import PendingAcquisition
-from gorilla.client.core.blocks import AcquiredVia, find_entering_block, refuse_unstarted_work
+from gorilla.client.core.blocks import AcquiredVia, find_entering_block, finish_async_work
 from gorilla.client.core.hold import HeldGroupView, HeldLockView, HoldBase
 from gorilla.client.core.holder import RuntimeBinding
 from gorilla.client.core.lock import raise_not_acquired_error
@@ -234,7 +234,8 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
         """Return a coroutine function that holds the lock during each call of ``function``.
 
         If ``function`` wraps a coroutine or generator function and returns its work unstarted, as
-        ``contextmanager`` does, the call raises ``TypeError`` and counts as failed.
+        ``contextmanager`` does, the call raises ``TypeError`` and counts as failed. If the
+        wrapper returns a generator of its own, up to a million items are collected under the lock.
 
         Raises:
             TypeError: ``function`` is not a coroutine function; use a lock of a ``Client``.
@@ -245,7 +246,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
         @functools.wraps(function)
         async def holding(*args: P.args, **kwargs: P.kwargs) -> R:
             async with self:
-                return refuse_unstarted_work(function, await function(*args, **kwargs))
+                return await finish_async_work(function, await function(*args, **kwargs))
 
         return holding
 
@@ -267,7 +268,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
             try:
                 async with self:
                     is_granted = True
-                    return refuse_unstarted_work(function, await function(*args, **kwargs))
+                    return await finish_async_work(function, await function(*args, **kwargs))
             except AlreadyDone as done:
                 if is_granted:  # the function itself raised it, about another lock
                     raise

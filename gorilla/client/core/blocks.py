@@ -13,10 +13,11 @@ the block's hold.
 import enum
 import inspect
 import threading
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
+from contextlib import aclosing, closing
 from functools import partial, update_wrapper
 from types import AsyncGeneratorType, CoroutineType, GeneratorType, TracebackType
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, NoReturn, TypeVar, cast
 from weakref import ref
 
 from msgspec import Struct
@@ -31,6 +32,9 @@ R = TypeVar("R")
 HOLD_TABLE_PRUNE_THRESHOLD: Final = 64
 """Number of rows in a hold table above which lost holds are pruned for all threads and tasks, not
 just for the caller."""
+
+COLLECTED_ITEMS_MAX: Final = 1_000_000
+"""Maximum number of items that a decorator collects from a wrapper's generator."""
 
 _WRAPPERS_MAX: Final = 100
 """Maximum number of wrappers that are searched, because ``__wrapped__`` may form a cycle."""
@@ -263,11 +267,12 @@ def find_entering_block(target: object) -> tuple[WithBlock[Any] | None, bool]:
     return block, block.target is target
 
 
-def refuse_unstarted_work(function: object, result: R) -> R:
-    """Return the result of a decorated function, unless it is the function's unstarted work.
+def finish_work(function: object, result: R) -> R:
+    """Return the result of a decorated function, with none of the function's work left unstarted.
 
     A wrapper may hide a coroutine or generator function, and only its result shows whether it has
-    run that function's body.
+    run that function's body. A generator of the wrapper's own does not show it, so its items are
+    collected now, under the lock.
 
     Raises:
         TypeError: The work would begin only after the release.
@@ -275,21 +280,82 @@ def refuse_unstarted_work(function: object, result: R) -> R:
     """
     # The context managers of ``contextlib`` run the generator that they have in ``gen``.
     work: Any = getattr(result, "gen", None) if type(result).__module__ == "contextlib" else result
+    if not _may_be_unstarted_work(function, work):
+        return result
+    if type(work) is CoroutineType:
+        work.close()  # or Python would also warn that it was never awaited
+        _refuse_late_work(function, "put a lock of an AsyncClient directly above its 'async def'")
+    if type(result) is not GeneratorType or _is_own_generator(function, work):
+        _refuse_late_work(function)
+    return cast("R", _collect_items(function, work))
+
+
+async def finish_async_work(function: object, result: R) -> R:
+    """Like :func:`finish_work`, but also collect a wrapper's asynchronous generator."""
+    work: Any = result
+    is_doubtful = type(work) is AsyncGeneratorType and _may_be_unstarted_work(function, work)
+    if not is_doubtful or _is_own_generator(function, work):
+        return finish_work(function, result)
+    items: list[object] = []
+    async with aclosing(work):
+        async for item in work:
+            _add_item(function, items, item)
+
+    async def replay() -> AsyncIterator[object]:
+        for item in items:
+            yield item
+
+    return cast("R", replay())
+
+
+def _collect_items(function: object, work: Generator[object, None, object]) -> Iterator[object]:
+    """Run a generator to its end, and return a generator with the same items and return value."""
+    items: list[object] = []
+
+    def replay(returned: object) -> Generator[object, None, object]:
+        yield from items
+        return returned
+
+    with closing(work):
+        try:
+            while True:
+                _add_item(function, items, next(work))
+        except StopIteration as end:
+            return replay(end.value)
+
+
+def _add_item(function: object, items: list[object], item: object) -> None:
+    if _may_be_unstarted_work(function, item) and _is_own_generator(function, item):
+        _refuse_late_work(function)
+    if len(items) >= COLLECTED_ITEMS_MAX:
+        raise TypeError(
+            f"{function!r} returned a generator of more than {COLLECTED_ITEMS_MAX:,} items, too "
+            "many to collect before the release: return a list, or hold the lock in its body"
+        )
+    items.append(item)
+
+
+def _may_be_unstarted_work(function: object, work: Any) -> bool:  # noqa: ANN401  any result
+    """Return whether ``work`` is unstarted, and ``function`` wraps a function of its kind."""
     kind = type(work)  # ``isinstance`` would evaluate a lazy object
-    remedy = "hold the lock in its body"
     if kind is CoroutineType and inspect.getcoroutinestate(work) == inspect.CORO_CREATED:
         is_kind: Callable[[Any], bool] = inspect.iscoroutinefunction
-        remedy = "put a lock of an AsyncClient directly above its 'async def'"
     elif kind is GeneratorType and inspect.getgeneratorstate(work) == inspect.GEN_CREATED:
         is_kind = inspect.isgeneratorfunction
     elif kind is AsyncGeneratorType and work.ag_frame and not getattr(work, "ag_suspended", False):
         is_kind = inspect.isasyncgenfunction
     else:
-        return result
-    if not any(map(is_kind, _list_wrapped_functions(function))):
-        return result
-    if kind is CoroutineType:
-        work.close()  # or Python would also warn that it was never awaited
+        return False
+    return any(map(is_kind, _list_wrapped_functions(function)))
+
+
+def _is_own_generator(function: object, work: object) -> bool:
+    """Return whether ``work`` is the generator of a function that ``function`` wraps."""
+    codes = [getattr(one, "__code__", None) for one in _list_wrapped_functions(function)]
+    return any(getattr(work, name, False) in codes for name in ("gi_code", "ag_code"))
+
+
+def _refuse_late_work(function: object, remedy: str = "hold the lock in its body") -> NoReturn:
     raise TypeError(f"the work of {function!r} would begin only after the release: {remedy}")
 
 

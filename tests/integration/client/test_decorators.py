@@ -4,12 +4,13 @@ import asyncio
 import contextlib
 import functools
 import io
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from typing import Any
 
 import pytest
 
 from gorilla.client import Client
+from gorilla.client.core import blocks
 from tests.support.api.direct import request_json
 from tests.support.api.server import running_api
 from tests.support.client.memory import client, holders
@@ -45,6 +46,16 @@ def start(rows: Iterator[str]) -> Iterator[str]:
     return rows
 
 
+def pass_on(rows: Any) -> Generator[Any, None, str]:
+    yield from rows
+    return "total"
+
+
+async def pass_on_async(rows: Any) -> AsyncIterator[Any]:
+    async for row in rows:
+        yield row
+
+
 class Handler:
     async def __call__(self) -> None:
         pass
@@ -56,7 +67,10 @@ DEFERRED = [
     wrap(wrap(functools.partial(coroutine))),
     functools.partial(wrap(coroutine)),
     wrap(generator),
-    wrap(generator, lambda rows: (row.upper() for row in rows)),
+    wrap(functools.partial(generator)),
+    wrap(generator, lambda rows: (part for part in [rows])),
+    wrap(generator, contextlib.contextmanager(pass_on)),
+    wrap(async_generator, pass_on_async),
     wrap(async_generator),
     contextlib.contextmanager(generator),
     contextlib.asynccontextmanager(async_generator),
@@ -65,6 +79,8 @@ DEFERRED = [
 FINISHED = [
     wrap(coroutine, asyncio.run),
     wrap(generator, list),
+    wrap(generator, lambda rows: (row for row in list(rows))),
+    wrap(generator, pass_on),
     wrap(generator, lambda rows: iter(list(rows))),
     wrap(generator, start),
     wrap(generator, lambda rows: io.StringIO("".join(rows))),
@@ -92,7 +108,9 @@ async def test_blocking_decorator_records_a_success_only_for_work_that_has_begun
 
 
 @pytest.mark.parametrize("decorator", ["__call__", "unless_done"])
-@pytest.mark.parametrize("function", [coroutine, generator, contextlib.contextmanager(generator)])
+@pytest.mark.parametrize(
+    "function", [coroutine, generator, async_generator, contextlib.contextmanager(generator)]
+)
 @on_virtual_time
 async def test_async_decorator_refuses_a_wrapper_that_returns_unstarted_work(decorator, function):
     program = client()
@@ -114,3 +132,54 @@ async def test_decorated_function_may_return_a_task_or_the_coroutine_of_other_wo
 
     assert await (await lock(wrap_async(wrap(coroutine, asyncio.ensure_future)))()) == 1
     assert await (await lock(return_other_work)()) == 1
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("count", [0, 3, 1_000])
+@on_virtual_time
+async def test_wrappers_generator_runs_under_the_lock_up_to_a_bound(is_async, count, monkeypatch):
+    monkeypatch.setattr(blocks, "COLLECTED_ITEMS_MAX", 3)
+    program, was_locked = client(), []
+    lock = program.lock("db", timeout=30, once_for="today")
+
+    def work() -> Iterator[int]:
+        for number in range(count):
+            was_locked.append(lock.locked())
+            yield number
+
+    async def async_work() -> AsyncIterator[int]:
+        for number in work():
+            yield number
+
+    decorated = lock(
+        wrap_async(wrap(async_work, pass_on_async) if is_async else wrap(work, pass_on))
+    )
+
+    if count > 3:
+        with pytest.raises(TypeError, match="more than 3 items"):
+            await decorated()
+    else:
+        rows = await decorated()
+        assert ([row async for row in rows] if is_async else list(rows)) == list(range(count))
+    assert was_locked == [True] * min(count, 4)
+    assert bool((await request_json(program.io.node, "GET", "runs/db"))["done"]) is (count <= 3)
+
+
+@on_virtual_time
+async def test_collected_generator_keeps_its_return_value():
+    rows = await client().lock("db", timeout=30)(wrap_async(wrap(generator, pass_on)))()
+
+    assert rows.send(None) == "row"
+    with pytest.raises(StopIteration, match="total"):
+        next(rows)
+
+
+@on_virtual_time
+async def test_error_in_a_collected_generator_fails_the_run():
+    program = client()
+    parse = wrap(generator, lambda rows: (int(row) for row in rows))
+
+    with pytest.raises(ValueError, match="row"):
+        await program.lock("db", timeout=30, once_for="today")(wrap_async(parse))()
+
+    assert not (await request_json(program.io.node, "GET", "runs/db"))["done"]
