@@ -59,6 +59,7 @@ class TaskCleanupRunner(CleanupRunner):
         task = loop.create_task(run_and_log_errors(work), name="gorilla-cleanup")
         self._tasks[task] = keys
         task.add_done_callback(self._tasks.pop)
+        task.add_done_callback(lambda _task: work.close())  # if cancelled before it has started
 
     @override
     def start_from_finalizer(self, make: Callable[[], JobCoroutine], keys: LockKeys, /) -> None:

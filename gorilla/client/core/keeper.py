@@ -326,12 +326,12 @@ class LeaseKeeper(ABC):
             self._wake_timer()
 
         if (leftover := self.leftovers.take_due(now_s)) is not None:
-            self._leftover_job = self._start_job(
-                lambda: run_and_log_errors(self.leftovers.attempt(leftover)),
-                done,
-                None,
-                is_callback=False,
-            )
+
+            async def attempt() -> None:
+                # Created inside the job, which may be cancelled before it starts.
+                await run_and_log_errors(self.leftovers.attempt(leftover))
+
+            self._leftover_job = self._start_job(attempt, done, None, is_callback=False)
 
     # The timer tick
 
