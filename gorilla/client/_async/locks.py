@@ -193,7 +193,7 @@ class AsyncLock(TaskLockBase[L], AsyncHoldContextManager[L]):
             RuntimeError: There is nothing to release.
             LockLost: The lock was already lost.
             GorillaError: The cluster did not confirm the release. Call ``release`` again, or let
-                the lock expire.
+                the lock expire; without a ``timeout``, it lasts as long as its session.
 
         """
         return self._release(self._caller_number())

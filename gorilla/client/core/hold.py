@@ -777,17 +777,18 @@ class HoldBase(HoldView):
             )
 
     def _warn_of_failed_release(self, trouble: GorillaError) -> None:
-        left_s = max(0.0, self._hold.until_s - self._requester.now_s())
         label = self._label if self._extension.has_succeeded else None
-        log.warning(
-            "%s could not be released (%s); it expires in about %s%s",
-            self.resource,
-            trouble,
-            "the time of its session"
-            if self._is_kept_alive_by_session
-            else format_duration(left_s),
-            f", and {describe_label(label)} may run again" if label else "",
-        )
+        rerun = f", and {describe_label(label)} may run again" if label else ""
+        if self._is_kept_alive_by_session:
+            consequence = (
+                f"it does not expire while its session lasts{rerun}. The client repeats the "
+                "release only with reuse=False, or if the session's id was never read. Otherwise "
+                "call its release() again, or end the session"
+            )
+        else:
+            left_s = max(0.0, self._hold.expires_s - self._requester.now_s())
+            consequence = f"it expires in about {format_duration(left_s)}{rerun}"
+        log.warning("%s could not be released (%s); %s", self.resource, trouble, consequence)
 
     def _record_failed_outcome(self, error: BaseException) -> BaseException | None:
         """Record ``error`` as the work's failure and return it; None for an exit with code 0."""

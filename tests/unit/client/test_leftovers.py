@@ -1,6 +1,7 @@
 """Grants that nobody uses are released in the background; on virtual time."""
 
 import asyncio
+import gc
 from datetime import UTC, datetime
 from typing import Any
 
@@ -481,3 +482,86 @@ async def test_end_of_a_session_under_a_block_reports_unconfirmed_releases(names
 
     await session.end()
     assert not (await request_json(program.io.node, "GET", "sessions"))["sessions"]
+
+
+@pytest.mark.parametrize("remedy", ["release", "end"])
+@on_virtual_time
+async def test_warning_says_how_to_free_a_lock_that_a_shared_session_keeps(remedy, caplog):
+    program = client()
+    session = await program.session(ttl=60).open()
+    assert session.id
+    async with session.lock("db") as held:
+        set_fate(program, Fate.LOST)
+    set_fate(program, Fate.SERVED)
+    await asyncio.sleep(200)
+
+    assert len(holders(program)) == 1
+    assert "does not expire while its session lasts" in caplog.text
+    assert "call its release() again, or end the session" in caplog.text
+    await (held.release() if remedy == "release" else session.end())
+    assert holders(program) == []
+    await program.close()
+
+
+@pytest.mark.parametrize("options", [{"reuse": False}, {"timeout": 30}])
+@on_virtual_time
+async def test_shared_session_keeps_no_unreleased_lock_without_reuse_or_with_a_timeout(options):
+    program = client()
+    async with program.session(ttl=60) as session:
+        assert session.id
+        async with session.lock("db", **options):
+            set_fate(program, Fate.LOST)
+        set_fate(program, Fate.SERVED)
+        await asyncio.sleep(40)
+
+        assert holders(program) == []
+
+
+@pytest.mark.parametrize("name", ["gorilla-cleanup", "gorilla-keeper-request"])
+@on_virtual_time
+async def test_undo_that_is_cancelled_before_it_starts_leaves_no_unawaited_coroutine(name, recwarn):
+    program, loop, cancelled = client(), asyncio.get_running_loop(), []
+
+    def cancel_undo() -> None:
+        cancelled.extend(task.cancel() for task in tasks() if task.get_name() == name)
+
+    def create_task(_loop: Any, work: Any, **options: Any) -> asyncio.Task[Any]:
+        loop.call_soon(cancel_undo)  # runs before the task's first step
+        return asyncio.Task(work, **options)
+
+    loop.set_task_factory(create_task)
+    await abandon_acquire(program, make_lock(program, "lock"), is_cancelled=True)
+    await asyncio.sleep(RECOVERY_S)
+    await program.close()
+    loop.set_task_factory(None)
+    gc.collect(1)
+
+    assert cancelled
+    assert [one.message for one in recwarn if one.category is RuntimeWarning] == []
+
+
+@on_virtual_time
+async def test_many_cancelled_waits_leave_one_request_in_flight_during_a_stall():
+    program, in_flight = client(), []
+    send = program.io.send
+
+    async def count_request(endpoint: str, call: Any, timeout_s: float) -> HttpResponse:
+        in_flight.append(None)
+        try:
+            return await send(endpoint, call, timeout_s)
+        finally:
+            in_flight.pop()
+
+    program.io.send = count_request  # type: ignore[method-assign]
+    waits = [program.lock(f"db/{number}", timeout=600, wait=None) for number in range(200)]
+    await asyncio.gather(
+        *(abandon_acquire(program, lock, Fate.SILENT, is_cancelled=True) for lock in waits)
+    )
+    counts = []
+    for _ in range(60):
+        await asyncio.sleep(0.5)
+        counts.append(len(in_flight))
+
+    assert max(counts) <= len(waits)
+    assert max(counts[6:]) == 1
+    await program.close()
