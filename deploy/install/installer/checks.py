@@ -107,6 +107,18 @@ def check_cluster_serves(cluster: Cluster) -> None:
         raise CheckError("no other member is ready, so the cluster may need this node's data")
 
 
+def has_expired_certificate(cluster: Cluster, wait_s: float) -> bool:
+    """Wait until this node responds; return whether its certificate or its CA has expired."""
+
+    def check() -> bool:
+        own = fetch_readiness(cluster.local_address, cluster.context())
+        if not own.is_up and "certificate has expired" not in own.detail:
+            raise CheckError(own.detail)
+        return not own.is_up
+
+    return retry(check, wait_s)
+
+
 def wait_for_reread(cluster: Cluster, wait_s: float) -> None:
     """Wait until the node has checked the certificate files that were just replaced."""
     counter = "tls_file_checks_total"

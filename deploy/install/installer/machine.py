@@ -5,6 +5,7 @@ import fcntl
 import grp
 import os
 import pwd
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -74,8 +75,18 @@ class Machine:
             account = ("--system", "--gid", self.group, "--shell", "/usr/sbin/nologin")
             run("useradd", *account, "--no-create-home", "--home-dir", self.state, self.user)
 
-    def run_as_node(self, *command: str | Path, directory: Path | None = None) -> str:
-        return run_as(self.user, *command, group=self.group, directory=directory)
+    def run_as_node(
+        self,
+        *command: str | Path,
+        directory: Path | None = None,
+        variables: Mapping[str, str] | None = None,
+    ) -> str:
+        # The variables go through a pipe, because other users can read a command line.
+        exports = (["export", f"{name}={value}"] for name, value in (variables or {}).items())
+        script = "\n".join(map(shlex.join, [*exports, ["exec", *map(str, command)]]))
+        return run_as(
+            self.user, "/bin/sh", group=self.group, directory=directory, stdin=os.fsencode(script)
+        )
 
 
 def find_user(name: str) -> pwd.struct_passwd | None:

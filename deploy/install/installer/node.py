@@ -24,10 +24,12 @@ from installer.releases import Releases, describe_processes, find_processes
 from installer.selinux import find_label_warning
 from installer.settings import (
     Cluster,
+    read_assignments,
     read_data_directory,
     read_members,
     read_node_name,
     read_secrets,
+    read_variables,
 )
 
 _SERVICE: Final = "gorillad"
@@ -178,10 +180,23 @@ class NodeInstaller:
             self._has_warned_of_selinux = True
 
     def _check_configuration(self, release: Path, stage: Path) -> None:
-        """Check the future configuration with the future release, as the node's user."""
+        """Check the future configuration with the future release, as the unit will."""
+        for assignment in read_assignments(stage):
+            if assignment.has_comment:
+                self._console.say_warning(
+                    f"in env, systemd takes the # after {assignment.name}= and the rest of that "
+                    "line as part of the value. Put a comment on its own line, or the whole "
+                    "value in single quotes"
+                )
         check = ("-m", "gorilla.daemon", "check-config", "--config=cluster.toml", "--env-file=env")
         try:
-            self._machine.run_as_node(release / "bin/python", "-I", *check, directory=stage)
+            self._machine.run_as_node(
+                release / "bin/python",
+                "-I",
+                *check,
+                directory=stage,
+                variables=read_variables(stage),
+            )
         except ProgramError as error:
             raise InstallError(
                 f"check-config failed as the user {self._machine.user}, so the node was not "
@@ -275,6 +290,12 @@ class NodeInstaller:
     def _wait_for_node(self, files: ConfigFiles, *, has_started: bool) -> None:
         cluster, wait_s = Cluster(self._node, self._machine.config), self._options.wait_s
         try:
+            if self._options.ca_step == 1 and checks.has_expired_certificate(cluster, wait_s):
+                self._console.say(
+                    "both CAs are installed. The node's certificate has expired, so clients "
+                    "refuse the node until step 2"
+                )
+                return
             if not has_started and files.changed:
                 names = " ".join(files.changed)
                 self._console.say(f"replaced {names}; waiting until the node has reread the files")

@@ -7,16 +7,20 @@ from pathlib import Path
 from typing import Any, Final
 
 from installer.console import InstallError
+from installer.environment_file import Assignment, parse_assignments
 from installer.machine import read_if_present
 
 _DEFAULT_DATA_DIRECTORY: Final = ".gorilla"
 
 
-def read_variables(directory: Path) -> dict[str, str]:
-    """Return the variables of the file ``env``, or none if the file is missing."""
+def read_assignments(directory: Path) -> list[Assignment]:
+    """Return the assignments of the file ``env``, or none if the file is missing."""
     text = (read_if_present(directory / "env") or b"").decode("utf-8-sig", "surrogateescape")
-    lines = re.findall(r"(?m)^[ \t]*(\w+)[ \t]*=(.*)$", text)
-    return {name: value.strip().strip("\"'") for name, value in lines}
+    return list(parse_assignments(text))
+
+
+def read_variables(directory: Path) -> dict[str, str]:
+    return {name: value for name, value, _ in read_assignments(directory)}
 
 
 def read_node_name(directory: Path) -> str | None:

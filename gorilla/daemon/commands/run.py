@@ -21,6 +21,7 @@ def declare_command(command: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
+    _ignore_hangup_without_terminal()
     settings = CommandSettings(arguments)
     member = settings.member(arguments.node)
     set_up_logging(settings.config.log.level, settings.config.log.format, member.name)
@@ -31,6 +32,14 @@ def run(arguments: argparse.Namespace) -> int:
     from gorilla.daemon.node.process import run_node  # noqa: PLC0415 - slow, so refuse first
 
     return run_node(settings.config, member.name, settings.notes)
+
+
+def _ignore_hangup_without_terminal() -> None:
+    """For a service, SIGHUP means "reload", and a node rereads its certificates by itself."""
+    try:
+        os.close(os.open(os.ctermid(), os.O_RDONLY | os.O_NONBLOCK))
+    except OSError:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
 
 def _stop_with_stdin() -> None:

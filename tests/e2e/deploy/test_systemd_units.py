@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from gorilla.text.shell import shell_quote
+from tests.support.deploy import environment_files, pythons
 from tests.support.deploy.installing import built_wheel
 from tests.support.deploy.site import (
     InstallationSite,
@@ -114,7 +115,7 @@ def property_of(site: InstallationSite, unit: str, name: str) -> str:
     return site.run_on("n1", f"systemctl show --value --property={name} {unit}").strip()
 
 
-def install_node(site: InstallationSite) -> None:
+def install_node(site: InstallationSite) -> str:
     site.run(f"uv tool install --quiet './{built_wheel(site.home).name}[server,cli]'")
     init = f"gorillad init n1={site.hosts['n1']} --name shop --wheelhouse {site.packages}"
     install, *_ = commands_in(site.run(init))
@@ -122,6 +123,7 @@ def install_node(site: InstallationSite) -> None:
     often = f"GORILLA_JOURNAL_COMPACT_ENTRIES={ENTRIES_PER_SNAPSHOT}\n"
     settings.write_text(f"{settings.read_text()}{often}GORILLA_JOURNAL_RETAIN_ENTRIES=0\n")
     assert site.run(install).endswith("n1: ready\n")
+    return install
 
 
 def provide_what_the_pages_assume(site: InstallationSite) -> None:
@@ -228,3 +230,31 @@ def test_units_of_the_manual_work_beside_a_node_and_that_of_0_5_0_takes_its_data
     restarts = functools.partial(property_of, site, "gorillad", "NRestarts")
     until(lambda: restarts() != "0", "the node exits", WITHIN_S, every_s=1)
     assert re.search("the snapshot .* Permission denied", read(site, LOG))
+
+
+def test_node_outlasts_a_reload_a_comment_in_env_and_a_new_python(site):
+    pythons.install_first_python(site)
+    install = f"{install_node(site)} --force"
+    process = property_of(site, "gorillad", "MainPID")
+    site.run_on("n1", f"systemctl reload gorillad && kill -HUP {process}")
+
+    write(site, "/srv/sample", environment_files.TEXT)
+    unit = "Type=oneshot\nEnvironmentFile=/srv/sample\nExecStart=cp /proc/self/environ /srv/seen"
+    install_unit(site, "sample.service", f"[Service]\n{unit}\n")
+    site.run_on("n1", "systemctl start sample")
+    seen = re.findall(r"(?<![^\0])([a-z]+)=([^\0]*)", read(site, "/srv/seen"))
+    assert dict(seen) == environment_files.VARIABLES
+    settings = site.home / "gorilla-shop/n1/env"
+    good = settings.read_text()
+    settings.write_text(f"{good}GORILLA_LOG_LEVEL=debug  # until Friday\n")
+    assert "check-config failed" in site.refuse(install)
+    settings.write_text(good)
+    assert property_of(site, "gorillad", "MainPID") == process
+
+    pythons.upgrade_python(site, "n1")
+    site.run_on("n1", "/srv/gorilla/bin/gorilla --version")
+    pythons.remove_first_python(site, "n1")
+    for command in ("gorilla", "gorillad"):
+        assert "install command" in site.run_on("n1", f"! /srv/gorilla/bin/{command} --version")
+    assert site.run(install).endswith("n1: restarted\nn1: ready\n")
+    site.run(as_operator(site, "doctor --seconds 1"))

@@ -55,7 +55,9 @@ case "$*" in
     [ ! -e {root}/during-pip ] || sh {root}/during-pip || exit
     case $last in *.whl) cp "$last" "$0.level" ;; esac ;;
 *FEATURE_LEVEL*) cat "$0.level" ;;
-*check-config*) ! grep -H INVALID "$PWD/env" ;;
+*check-config*)
+    [ ! -e {root}/during-check-config ] || sh {root}/during-check-config || exit
+    ! grep -H INVALID "$PWD/env" ;;
 *"import gorilla") ;;
 *) exec {python} "$@" ;;
 esac
@@ -154,7 +156,7 @@ class InstallerMachine:
         self.write(f"gorilla_lock-{version}-py3-none-any.whl", str(level))
 
     def during(self, step: str, script: str) -> None:
-        """Run a script whenever pip or a verb of systemctl runs; its failure is theirs."""
+        """Run a script with pip, check-config or a verb of systemctl; its failure is theirs."""
         (self.root / f"during-{step}").write_text(script)
 
     def set_selinux(self, *, is_enforcing: bool, label: str | None) -> None:

@@ -102,6 +102,19 @@ def test_failed_build_leaves_the_node_alone_and_is_repeated(here, running, insta
     assert current_version(here) == "0.5.0"
 
 
+def test_comment_after_a_value_is_checked_as_part_of_it_before_the_node_stops(
+    here, running, refuse, install
+):
+    here.during("check-config", 'test "$GORILLA_LOG_LEVEL" = debug')
+    good = (here.folder / "env").read_text()
+
+    here.write("env", f"{good}GORILLA_LOG_LEVEL=debug  # until Friday\n")
+    assert "systemd takes the # after GORILLA_LOG_LEVEL=" in refuse()
+
+    here.write("env", f"{good}# until Friday\nGORILLA_LOG_LEVEL='debug'\nA=it's $(false)\n")
+    assert "warning" not in install()
+
+
 def test_invalid_configuration_is_reported_with_its_future_path(here, running, refuse):
     append(here.folder / "env", "INVALID=1\n")
 
