@@ -9,6 +9,7 @@ from sqlalchemy import Interval, func, null, select, type_coerce, union_all
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.history.records import Retention
+from gorilla.storage.database import has_table
 from gorilla.storage.revisions import OUTCOMES_REVISION, schema_revision
 from gorilla.storage.tables import clusters as cluster_names, history_cursors as cursors, snapshots
 
@@ -22,12 +23,12 @@ database."""
 
 
 class OtherClusters(msgspec.Struct, frozen=True, kw_only=True):
-    """The ids of the other clusters. The rows of a cluster in neither list have all expired."""
+    """The ids of the other clusters whose rows this cluster may prune; all have its name."""
 
     predecessors: list[str]
     """Lost clusters whose history only this cluster continues; their rows are pruned by age."""
-    spared: list[str]
-    """Clusters whose rows this cluster must not prune."""
+    expired: list[str]
+    """Clusters that have written nothing during the retention period."""
 
 
 class _Cluster(msgspec.Struct, frozen=True):
@@ -53,8 +54,18 @@ async def classify_other_clusters(
     retention = timedelta(days=keep.days)
     unexpired = {other for other, cluster in clusters.items() if cluster.silence <= retention}
     predecessors = (inherited - inherited_by_others) & unexpired
-    spared = (unexpired | (inherited_by_others - inherited)) - predecessors - {cluster_id}
-    return OtherClusters(predecessors=sorted(predecessors), spared=sorted(spared))
+    namesakes = await read_namesakes(connection, cluster_id)
+    expired = namesakes - unexpired - (inherited_by_others - inherited)
+    return OtherClusters(predecessors=sorted(predecessors), expired=sorted(expired))
+
+
+async def read_namesakes(connection: AsyncConnection, cluster_id: str) -> set[str]:
+    """Return the other clusters that are known to have this cluster's name."""
+    if not await has_table(connection, cluster_names):
+        return set()
+    ids, names = cluster_names.c.cluster_id, cluster_names.c.name
+    own_name = select(names).where(ids == cluster_id).scalar_subquery()
+    return set(await connection.scalars(select(ids).where(names == own_name, ids != cluster_id)))
 
 
 async def _read_clusters(connection: AsyncConnection) -> dict[str, _Cluster]:

@@ -435,9 +435,7 @@ async def _prune(
     left = rows_max - holds - waits
     others = await classify_other_clusters(connection, cluster_id, keep)
     left -= await history_pruning.prune_predecessors(connection, others, keep, left)
-    left -= await history_pruning.prune_inactive_clusters(
-        connection, cluster_id, others, keep, left
-    )
+    left -= await history_pruning.prune_inactive_clusters(connection, others, keep, left)
     if left and schema_revision(connection) >= AUDIT_REVISION:
         left -= await history_pruning.prune_audit(connection, cluster_id, others, keep, left)
     return rows_max - left, count

@@ -9,7 +9,6 @@ from sqlalchemy import (
     Table,
     Text,
     Update,
-    all_,
     and_,
     any_,
     delete,
@@ -136,16 +135,15 @@ async def prune_predecessors(
 
 async def prune_inactive_clusters(
     connection: AsyncConnection,
-    cluster_id: str,
     others: OtherClusters,
     keep: Retention,
     rows_max: int,
 ) -> int:
-    """Delete rows of other clusters that have written nothing during the retention period."""
+    """Delete rows of namesakes that have written nothing during the retention period."""
     wanted = (
         select(cursors.c.cluster_id)
         .where(
-            _is_not_among(cursors, [cluster_id, *others.spared]),
+            _is_among(cursors, others.expired),
             cursors.c.written_at < days_ago(keep.days),
         )
         .limit(_PRUNED_CLUSTERS_MAX)
@@ -204,7 +202,8 @@ async def _prune_audit_kinds(
         _select_last_election(cluster_id, func.greatest(oldest, surplus)),
         *(_select_last_election(lost, oldest) for lost in others.predecessors),
     ]
-    is_old = and_(audit.c.last_at < oldest, _is_not_among(audit, others.spared))
+    prunable = [cluster_id, *others.predecessors, *others.expired]
+    is_old = and_(audit.c.last_at < oldest, _is_among(audit, prunable))
     chosen = (
         select(audit.c.cluster_id, audit.c.id)
         .where(
@@ -237,8 +236,8 @@ def _select_last_election(cluster_id: str, until: "ColumnElement[Any]") -> "Colu
     )
 
 
-def _is_not_among(table: Table, cluster_ids: list[str]) -> "ColumnElement[bool]":
-    return table.c.cluster_id != all_(literal(cluster_ids, ARRAY(Text)))
+def _is_among(table: Table, cluster_ids: list[str]) -> "ColumnElement[bool]":
+    return table.c.cluster_id == any_(literal(cluster_ids, ARRAY(Text)))
 
 
 def _reduce_counts(cluster_id: str, pruned_holds: int, pruned_waits: int) -> Update:

@@ -28,6 +28,7 @@ from gorilla.service.snapshots.archive import (
 )
 from gorilla.service.snapshots.fencing_floors import fencing_floor
 from gorilla.service.snapshots.packing import PIECE_BYTES_MAX
+from gorilla.storage._history_clusters import read_namesakes
 from gorilla.storage.aftermath import read_post_snapshot_history, read_token_changes
 from gorilla.storage.database import (
     LOCK_TIMEOUT_MS,
@@ -146,7 +147,7 @@ class PostgresSnapshots(Database):
             )
         return LoadedSnapshot(meta, tuple(pieces))
 
-    async def prune(self, keep_count: int, keep_days: float) -> int:
+    async def prune(self, keep_count: int, keep_days: float, cluster_id: str | None = None) -> int:
         """Delete snapshots beyond ``keep_count`` per cluster, and those older than ``keep_days``.
 
         Age is measured by the database's clock. The newest snapshot of every cluster is always
@@ -154,12 +155,15 @@ class PostgresSnapshots(Database):
         """
         assert keep_count >= 1
         place = func.row_number().over(partition_by=snapshots.c.cluster_id, order_by=_NEWEST_FIRST)
-        ranked = select(snapshots.c.id, snapshots.c.stored_at, place.label("place")).subquery()
+        ranked = select(snapshots, place.label("place")).subquery()
         oldest = days_ago(keep_days)
         surplus = select(ranked.c.id).where(
             ranked.c.place > 1, or_(ranked.c.place > keep_count, ranked.c.stored_at < oldest)
         )
         async with self._transaction(_BULK_TIMEOUT_S) as connection:
+            if cluster_id is not None:
+                own = [cluster_id, *await read_namesakes(connection, cluster_id)]
+                surplus = surplus.where(ranked.c.cluster_id.in_(own))
             gone = await connection.execute(delete(snapshots).where(snapshots.c.id.in_(surplus)))
             return gone.rowcount
 

@@ -254,10 +254,11 @@ class SnapshotArchive(Protocol):
         """
         ...
 
-    async def prune(self, keep_count: int, keep_days: float) -> int:
+    async def prune(self, keep_count: int, keep_days: float, cluster_id: str | None = None) -> int:
         """Delete snapshots beyond ``keep_count`` of their cluster, or older than ``keep_days``.
 
-        The newest snapshot of every cluster is always retained, however old.
+        The newest snapshot of every cluster is always retained, however old. With ``cluster_id``,
+        only that cluster and those with the same recorded name lose snapshots.
 
         Returns:
             The number of deleted snapshots.

@@ -18,7 +18,7 @@ from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
 from tests.support.service.history_cases import WHOLE
 from tests.support.service.history_events import EventMaker
-from tests.support.storage.postgres import execute
+from tests.support.storage.postgres import execute, record_namesakes
 
 pytestmark = pytest.mark.integration
 
@@ -96,7 +96,10 @@ async def test_audit_queries_filter_and_paginate(history):
     assert (len(second.records), second.has_more) == (2, False)
 
 
-async def test_pruning_deletes_old_and_excess_audit_records_but_spares_other_live_clusters(history):
+async def test_pruning_deletes_old_and_excess_audit_records_but_spares_other_live_clusters(
+    history, database
+):
+    record_namesakes(database, "mine", "busy", "gone")
     audit = PostgresAudit(history)
     now_ms = 4_000_000_000_000
     mine = WriterTerm("mine", 1)

@@ -32,7 +32,7 @@ from gorilla.storage.history_search import read_state
 from tests.support.service.history_cases import CASES, ONE, WHOLE, at, settle
 from tests.support.service.history_events import EventMaker, HistoryNode
 from tests.support.service.history_setting import KEEP
-from tests.support.storage.postgres import connect, execute, set_isolation
+from tests.support.storage.postgres import connect, execute, record_namesakes, set_isolation
 
 pytestmark = pytest.mark.integration
 
@@ -82,6 +82,7 @@ async def test_inactive_cluster_is_pruned_after_the_retention_period(history, da
     maker.acquired()
     maker.many(3)
     maker.left()
+    record_namesakes(database, "c1", "lost", "lost lately")
     for cluster in ("c1", "lost", "lost lately"):
         await written(history, maker.made, cluster)
     execute(
@@ -317,6 +318,7 @@ async def test_inactive_cluster_that_resumes_during_pruning_recovers_its_open_ho
         "UPDATE history_cursors SET written_at = now() - interval '31 days'"
         " WHERE cluster_id = 'c1'",
     )
+    record_namesakes(database, "c1", "other")
 
     deleted = await history.prune(WriterTerm("other", 1), Retention(days=30, rows=9), 3)
     await write_all(history, HistoryNode(maker))

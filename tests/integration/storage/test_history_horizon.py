@@ -7,7 +7,7 @@ from gorilla.service.history.records import HistoryQuery, Retention, WriterTerm
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
-from tests.support.storage.postgres import execute
+from tests.support.storage.postgres import execute, record_namesakes
 
 pytestmark = pytest.mark.integration
 
@@ -109,6 +109,7 @@ async def test_history_start_time_accounts_for_rows_deleted_before_the_migration
 async def test_history_of_a_restored_cluster_starts_where_its_predecessors_history_starts(
     history, database
 ):
+    record_namesakes(database, "c1", "lost")
     fill(database, "lost")
     execute(
         database,

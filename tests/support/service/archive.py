@@ -96,7 +96,7 @@ class MemoryArchive:
                 return one
         raise SnapshotNotFoundError(f"there is no snapshot {snapshot_id}")
 
-    async def prune(self, keep_count: int, keep_days: float) -> int:
+    async def prune(self, keep_count: int, keep_days: float, cluster_id: str | None = None) -> int:
         self._raise_if_down()
         self.prunes.append((keep_count, keep_days))
         return 0

@@ -63,6 +63,12 @@ def execute(url: str, statement: str) -> list[tuple[object, ...]]:
         return cursor.fetchall() if cursor.description else []
 
 
+def record_namesakes(url: str, *cluster_ids: str) -> None:
+    """Record one name for these clusters, so that they may prune each other's rows."""
+    for cluster_id in cluster_ids:
+        execute(url, f"INSERT INTO clusters VALUES ('{cluster_id}', 'shop')")
+
+
 def with_parts(url: str, **parts: str) -> str:
     """Return ``url`` with other ``username``, ``password`` or ``database``."""
     changed: URL = make_url(url).set(**parts)  # type: ignore[arg-type] # only text parts
