@@ -441,6 +441,7 @@ def test_a_message_that_the_webhook_does_not_take_is_sent_at_the_next_check(
         if "respond within" in cause:
             patch.setattr(destinations, "WEBHOOK_TIMEOUT_S", 1)
         ran = failed.notify(GORILLA_DEBUG="1")
+    until(lambda: not receiver.script, "a request that has timed out arrives too")
 
     assert (ran.code, len(receiver.requests)) == (ExitCode.IO, len(script))
     assert cause in ran.err
