@@ -106,6 +106,11 @@ _CLUSTER_VARIABLES: Final = (
     "Address of Gorilla's web page, for the links in messages. [default: the first endpoint]",
 )
 @flag(
+    "--no-cluster-findings",
+    "Don't report the cluster's own problems, such as a member that is down, or a certificate or "
+    "token that expires soon.",
+)
+@flag(
     "--test",
     "Check your access rights, send a sample failure and its recovery, request the heartbeat URL "
     "if there is one, and exit.",
@@ -125,6 +130,7 @@ def notify(
     every: float | None,
     outage_after: float,
     page_url: str | None,
+    no_cluster_findings: bool,
     test: bool,
 ) -> int:
     """Send a message when a job gets a problem, and when it recovers.
@@ -132,6 +138,9 @@ def notify(
     Run this command, the notifier, every minute from cron on several machines. It checks the jobs,
     and reports what has changed since the last check. By default, it prints the message to standard
     output. If nothing has changed, it prints nothing.
+
+    About every ten minutes, the notifier also reads the nodes' findings. It reports those that
+    `gorilla doctor` calls bad, and the coming expiry of a certificate or of its own token.
 
     The notifiers share a lock, so that only one of them sends each message. If a message can't be
     delivered, another machine sends it, or the next check does. A notifier that can't get the lock
@@ -143,6 +152,7 @@ def notify(
     if the notifier can't use its lock.
     """
     from gorilla.cli.jobs.notifier.checks import Notifier, name_lock
+    from gorilla.cli.jobs.notifier.cluster.reporter import LastSurvey
     from gorilla.cli.jobs.notifier.outages import OutageReporter
     from gorilla.cli.jobs.notifier.progress import UnsavedProgress
     from gorilla.cli.jobs.notifier.rounds import HeartbeatFailure, Round
@@ -183,12 +193,15 @@ def notify(
     if test:
         outages.verify_file()
         _send_samples(cli, connect(), choose())
+        if not no_cluster_findings:
+            _warn_of_unread_members(cli, connect())
         return ExitCode.OK
     notifier_round = Round(
         connect=connect,
         outages=outages,
         choose_heartbeat=choose,
         heartbeat_failure=StateFile("heartbeat", key, HeartbeatFailure),
+        last_survey=None if no_cluster_findings else StateFile("survey", key, LastSurvey),
         out=out,
         has_log=every is not None,
     )
@@ -254,6 +267,20 @@ def _repeat(out: Output, run_round: Callable[[], object], interval_s: float) -> 
         except CommandError as error:  # a closed output is final, and ends the command
             out.say(f"gorilla: {error}", "bad")
         time.sleep(min(interval_s, _SLEEP_S_MAX))
+
+
+def _warn_of_unread_members(cli: CliState, notifier: "Notifier") -> None:
+    from gorilla.cli.jobs.notifier.cluster.survey import survey_cluster
+
+    survey = survey_cluster(notifier.client.settings, wall_clock_now())
+    unread = {"the nodes"}
+    if survey is not None:
+        unread = set(survey.members) - {report.source for report in survey.reports}
+    if unread:
+        cli.out.warn(
+            f"the findings of {', '.join(sorted(unread))} can't be read from this machine, so a "
+            "full disk or an expiring certificate there may go unreported. Run gorilla doctor."
+        )
 
 
 def _send_samples(cli: CliState, notifier: "Notifier", heartbeat: "Heartbeat | None") -> None:

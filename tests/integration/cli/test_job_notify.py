@@ -21,6 +21,7 @@ from gorilla.cli.failures import ExitCode
 from gorilla.cli.jobs import notify
 from gorilla.cli.jobs.notifier import checks, destinations, outages, rounds
 from gorilla.cli.jobs.notifier.checks import Notifier, name_lock
+from gorilla.cli.jobs.notifier.cluster import survey
 from gorilla.cli.jobs.notifier.destinations import ShellLine, Webhook
 from gorilla.cli.terminal.times import wall_clock_now
 from gorilla.domain.access import Right
@@ -109,6 +110,13 @@ def own_machine(tmp_path, monkeypatch):
     for name in ("XDG_STATE_HOME", "MAILTO", "http_proxy", "https_proxy", "no_proxy"):
         monkeypatch.delenv(name, raising=False)
         monkeypatch.delenv(name.upper(), raising=False)
+
+
+@pytest.fixture(autouse=True)
+def long_survey_timeouts(monkeypatch):
+    """On a busy machine, ``--test`` would otherwise warn that it can't read the findings."""
+    monkeypatch.setattr(survey, "ENDPOINT_TIMEOUT_S", 60)
+    monkeypatch.setattr(survey, "_STEP_S_MAX", 60)
 
 
 @pytest.fixture
@@ -597,7 +605,7 @@ def test_a_job_outside_the_prefix_is_neither_reported_nor_counted(site):
     assert "sees 1 scheduled job." in site.notify("--test").err
 
 
-def test_a_check_that_nobody_overtakes_fetches_the_changes_once_and_writes_no_file(
+def test_a_check_that_nobody_overtakes_fetches_the_changes_once_and_stores_no_progress(
     failed, monkeypatch
 ):
     fetch, fetched = Notifier._fetch_changes, []
@@ -609,7 +617,7 @@ def test_a_check_that_nobody_overtakes_fetches_the_changes_once_and_writes_no_fi
     monkeypatch.setattr(Notifier, "_fetch_changes", count_and_fetch)
 
     assert (failed.titles("02 21:01"), len(fetched)) == (["db/backup failed"], 1)
-    assert list_state_files("*") == []
+    assert list_state_files("progress") == []
 
 
 @pytest.mark.parametrize(("signal_number", "code"), [(signal.SIGTERM, 0), (signal.SIGHUP, 129)])
@@ -851,7 +859,7 @@ def test_an_outage_is_reported_once_by_each_machine_after_a_while_and_so_is_its_
     is_up = False
     site.served.run(switch)
     assert check(20) == []
-    assert len(list(tmp_path.glob(".local/state/gorilla/*"))) == 2
+    assert len(list(tmp_path.glob(".local/state/gorilla/outage-*"))) == 2
 
 
 def test_an_outage_that_cannot_be_remembered_is_not_silent():

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.cli.jobs.notifier.destinations import Destination
+from gorilla.cli.jobs.notifier.messages import Message
 from gorilla.cli.jobs.notifier.plans import CRON_INTERVAL_S, Plan, Planner
 from gorilla.cli.jobs.notifier.progress import RecentOutage, UnsavedProgress
 from gorilla.cli.jobs.notifier.scope import Scope
@@ -63,6 +64,31 @@ def explain_obstacle(obstacle: GorillaError, prefix: str) -> str:
         return sentence
     exemption = f"gorilla policy set {shlex.quote(f'{prefix}.notify/')} --no-rules"
     return f"{sentence}\nIf a policy is the cause, exempt the notifiers: {exemption}"
+
+
+def add_obstacle_note(message: Message, obstacle: GorillaError, prefix: str) -> Message:
+    remark = "The notifier can't use its lock, so another machine may repeat this message."
+    note = f"{message.note}\n{remark}\n{explain_obstacle(obstacle, prefix)}"
+    return replace(message, note=note.lstrip())
+
+
+def try_lock(client: Client, name: str, reason: str) -> HeldLock | GorillaError:
+    """Return the hold, or the error of a holder, a policy or a quota that is in the way."""
+    try:
+        return client.lock(name, timeout=LEASE_S, max_lifetime=HOLD_S_MAX, reason=reason).acquire()
+    except Forbidden as error:
+        if error.policy is None:
+            raise
+        return error
+    except (Conflict, QuotaExceeded, LockLost) as error:
+        return error
+
+
+def fetch_checkpoint(client: Client, lock: str) -> object:
+    try:
+        return client.checkpoints.get(lock).value
+    except NotFound:
+        return None
 
 
 class CheckResult(msgspec.Struct, frozen=True):
@@ -164,11 +190,8 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
         return None
 
     def _finish_without_lock(self, refusal: GorillaError, plan: Plan) -> CheckResult:
-        remark = "The notifier can't use its lock, so another machine may repeat this message."
-        why = explain_obstacle(refusal, self.scope.prefix)
         for message in plan.messages:
-            note = f"{message.note}\n{remark}\n{why}".lstrip()
-            self.destination.deliver(replace(message, note=note))
+            self.destination.deliver(add_obstacle_note(message, refusal, self.scope.prefix))
         self._store_progress_locally(plan)
         return CheckResult(plan, obstacle=refusal if plan.is_urgent else None)
 
@@ -179,18 +202,7 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
         self.unsaved.store(UnsavedProgress(plan.checkpoint, plan.progress), consequence)
 
     def _try_lock(self) -> HeldLock | GorillaError:
-        """Return the hold, or the error of a holder, a policy or a quota that is in the way."""
-        lock = self.client.lock(
-            self.lock, timeout=LEASE_S, max_lifetime=HOLD_S_MAX, reason="reports changes of jobs"
-        )
-        try:
-            return lock.acquire()
-        except Forbidden as error:
-            if error.policy is None:
-                raise
-            return error
-        except (Conflict, QuotaExceeded, LockLost) as error:
-            return error
+        return try_lock(self.client, self.lock, "reports changes of jobs")
 
     def _update_plan(self, plan: Plan, checkpoint: object, outage: RecentOutage | None) -> Plan:
         """Return the plan, or a new one if another notifier has replaced its checkpoint."""
@@ -209,10 +221,7 @@ class Notifier(msgspec.Struct, frozen=True, kw_only=True):
         return planner.plan_check(checkpoint, self.unsaved.value, outage)
 
     def _fetch_checkpoint(self) -> object:
-        try:
-            return self.client.checkpoints.get(self.lock).value
-        except NotFound:
-            return None
+        return fetch_checkpoint(self.client, self.lock)
 
     def _fetch_changes(self, since_ms: int | None) -> JobChangesBody:
         query = {"since": since_ms, "prefix": self.scope.prefix or None, "limit": CHANGES_MAX}

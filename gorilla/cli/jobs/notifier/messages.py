@@ -29,7 +29,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """A paragraph of a message's text, about one job or about one machine's jobs.
+    """A paragraph of a message's text, about one job, one machine's jobs, or the cluster.
 
     The text has the fields in this order.
     """

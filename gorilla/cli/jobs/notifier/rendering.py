@@ -87,7 +87,8 @@ def _list_sizes(entries: int) -> Iterator[tuple[int, int]]:
 def _compose(message: Message, style: _Style, detailed: int, named: int) -> str:
     """Return a text with details of the first entries, headlines up to ``named``, and a count."""
     lines = [style.escape(render_subject(message)), *style.clean(*message.note.split("\n"))]
-    changed_jobs = sum(message.counts.values())
+    # A message about the cluster counts no jobs.
+    changed_jobs = sum(message.counts.values()) or len(message.entries)
     for entry in message.entries[:detailed]:
         if entry.jobs < changed_jobs:  # otherwise its headline is the subject
             lines += ["", *style.clean(f"• {entry.headline}")]

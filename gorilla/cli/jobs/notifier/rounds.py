@@ -1,4 +1,4 @@
-"""One round of a notifier: a check, the reports about the notifier itself, and the heartbeat."""
+"""One round of a notifier: a check, the reports about itself and the cluster, and the heartbeat."""
 
 from collections.abc import Callable
 from typing import Final
@@ -7,6 +7,7 @@ import msgspec
 
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
 from gorilla.cli.jobs.notifier.checks import CheckResult, Notifier, explain_obstacle
+from gorilla.cli.jobs.notifier.cluster.reporter import ClusterReporter, LastSurvey
 from gorilla.cli.jobs.notifier.destinations import Heartbeat
 from gorilla.cli.jobs.notifier.outages import OutageReporter
 from gorilla.cli.jobs.notifier.state_files import StateFile
@@ -27,6 +28,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         choose_heartbeat: Called only after a check, so that a missing file mutes no message.
+        last_survey: None if the cluster's findings are not reported.
         has_log: True with ``--every``: a log has room for every failure, but cron mails each.
 
     """
@@ -35,6 +37,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
     outages: OutageReporter
     choose_heartbeat: Callable[[], Heartbeat | None]
     heartbeat_failure: StateFile[HeartbeatFailure]
+    last_survey: StateFile[LastSurvey] | None
     out: Output
     has_log: bool
 
@@ -54,12 +57,22 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
             return self._report_cluster_error(error)
         self.outages.report_success()
         self._report_obstacle(result, notifier.scope.prefix)
+        self._report_findings(notifier)
         heartbeat_code = ExitCode.OK
         if result.plan.is_complete:  # the heartbeat says that nothing is left to deliver
             heartbeat_code = self._send_heartbeat()
         if result.obstacle is not None:
             return ExitCode.REFUSED
         return heartbeat_code
+
+    def _report_findings(self, notifier: Notifier) -> None:
+        if self.last_survey is None:
+            return
+        try:
+            ClusterReporter(notifier, self.last_survey).report_if_due()
+        except GorillaError as error:
+            sentence = f"The check of the cluster's findings did not finish: {error}"
+            self._say(sentence, is_worth_mail=False)
 
     def _warn_if_scope_is_empty(self, notifier: Notifier) -> None:
         if not notifier.fetch_counts().scheduled:

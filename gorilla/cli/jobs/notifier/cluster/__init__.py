@@ -1,0 +1,1 @@
+"""What a notifier reports about the cluster itself, apart from the jobs."""
