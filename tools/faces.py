@@ -32,6 +32,7 @@ NAMES: Final = {
     "batching": "blocking",
     "BatchingIo": "BlockingIo",
     "CancellingHold": "HoldBase",
+    "finish_async_work": "finish_work",
     "iterate_items": "iterate_items_blocking",
     "TaskCleanupRunner": "CleanupRunner",
     "TaskLeaseKeeper": "ThreadLeaseKeeper",

@@ -14,7 +14,7 @@ from typing_extensions import Unpack, override
 from gorilla.client._sync.bases import ExitBase, check_decorated
 from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import PendingAcquisition
-from gorilla.client.core.blocks import AcquiredVia, find_entering_block, finish_async_work
+from gorilla.client.core.blocks import AcquiredVia, find_entering_block, finish_work
 from gorilla.client.core.hold import HeldGroupView, HeldLockView, HoldBase
 from gorilla.client.core.holder import RuntimeBinding
 from gorilla.client.core.lock import LockBase, raise_not_acquired_error
@@ -245,7 +245,7 @@ class Lock(LockBase[L], HoldContextManager[L]):
         @functools.wraps(function)
         def holding(*args: P.args, **kwargs: P.kwargs) -> R:
             with self:
-                return finish_async_work(function, function(*args, **kwargs))
+                return finish_work(function, function(*args, **kwargs))
 
         return holding
 
@@ -265,7 +265,7 @@ class Lock(LockBase[L], HoldContextManager[L]):
             try:
                 with self:
                     is_granted = True
-                    return finish_async_work(function, function(*args, **kwargs))
+                    return finish_work(function, function(*args, **kwargs))
             except AlreadyDone as done:
                 if is_granted:  # the function itself raised it, about another lock
                     raise
