@@ -55,7 +55,7 @@ from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import SECRET_CHARS
 from gorilla.service.snapshots.archive import StoreOutcomeUnknownError
 from gorilla.text.quantities import format_count, format_duration
-from gorilla.text.shell import shell_join
+from gorilla.text.shell import format_command, shell_join
 from gorilla.wire.bodies import HolderBody
 from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody
 from gorilla.wire.problems import ProblemCode, ProblemError
@@ -346,9 +346,10 @@ def _describe_slots_conflict(outcome: HoldMismatch) -> str:
         "free."
     )
     if outcome.slots > EXCLUSIVE:
+        command = format_command("gorilla policy set", [outcome.lock], "--limit", "N")
         detail += (
-            " To change the limit of a counted lock that is in use, let a policy set it: gorilla "
-            "policy set PREFIX --limit N. Requests with any limit of 2 or more are then accepted."
+            " To change the limit of a counted lock that is in use, let a policy set it: "
+            f"{command}. Requests with any limit of 2 or more are then accepted."
         )
     return detail
 

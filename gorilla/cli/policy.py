@@ -20,7 +20,11 @@ from gorilla.cli.options import (
     option,
     selector_option,
 )
-from gorilla.cli.policy_side_effects import describe_side_effects, find_applicable_policy
+from gorilla.cli.policy_side_effects import (
+    describe_raised_limits,
+    describe_side_effects,
+    find_applicable_policy,
+)
 from gorilla.cli.terminal.tables import Cell, Column, StyledText
 from gorilla.cli.terminal.times import seconds_between
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused
@@ -63,7 +67,7 @@ def list_(cli: CliState, resource: str | None) -> None:
         "gorilla policy set '' --max-timeout 1h       # all locks",
         "gorilla policy set monthly/ --min-gap 25d --failed-runs-do-not-count",
         "gorilla policy set printer/ --lock-delay 30s",
-        "gorilla policy set exports/ --limit 8        # whatever limit the workers request",
+        "gorilla policy set exports/pdf --limit 8     # whatever limit the workers request",
         "gorilla policy set deploy/free/ --no-rules   # exempt from the rules of deploy/",
     ],
 )
@@ -145,6 +149,9 @@ def set_(
     its extensions. That can terminate a running job, so a warning lists the locks that are
     affected.
 
+    --limit also raises the limit of each counted lock with this prefix that has a lower one, so
+    give a lock's full name to throttle it. A warning lists the held locks whose limit has risen.
+
     If a lock is waiting for its minimum gap to pass, the new --min-gap applies to that gap, counted
     from the lock's last grant. A lock delay that has already begun keeps its length.
     """
@@ -158,10 +165,14 @@ def set_(
             else "Give at least one rule, or --no-rules to exempt the prefix."
         )
     before = _try_list_policies(cli)
+    old_limits = _try_read_limits(cli, prefix) if given.get("limit", 1) > 1 else {}
     made = cli.client().policies.set(prefix, **given)
     cli.out.show_all([made], _COLUMNS, _format_policy_row)
     for warning in describe_side_effects(made, before):
         cli.out.warn(warning)
+    if old_limits and (raised := describe_raised_limits(made, before, old_limits)):
+        cli.out.warn(raised[0])
+        cli.out.say("\n".join(raised[1:]))
     if made.max_timeout or made.max_lifetime:
         _try_warn_of_shortened_holds(cli, made.prefix)
 
@@ -172,6 +183,24 @@ def _try_list_policies(cli: CliState) -> Sequence[PolicyBody] | None:
         return cli.client().policies.list().policies
     except RequestRefused:
         return None
+
+
+def _try_read_limits(cli: CliState, prefix: str) -> dict[str, int]:
+    """Return the limit of each held counted lock; an error must not prevent the change."""
+    limits: dict[str, int] = {}
+    try:
+        holds = cli.client().list_locks(prefix=prefix or None, page=PAGE_SIZE)
+        for hold in islice(holds, AFFECTED_LOCKS_CHECKED_MAX):
+            if hold.limit_in_force:
+                limits[hold.resource] = hold.limit_in_force.limit
+        if next(holds, None) is not None:
+            cli.out.warn(
+                f"Only the first {AFFECTED_LOCKS_CHECKED_MAX:,} held locks were checked for a "
+                "limit that rises."
+            )
+    except GorillaError as error:
+        cli.out.warn(f"The limit of held locks may rise unnoticed: {explain_error(error).sentence}")
+    return limits
 
 
 def _try_warn_of_shortened_holds(cli: CliState, prefix: str) -> None:

@@ -1,13 +1,15 @@
 """What ``gorilla policy set`` does besides setting its rules, because policies are not merged."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from gorilla.text.quantities import format_exact_duration
+from gorilla.text.shell import format_command
 from gorilla.wire.policies import PolicyBody
 
 _PREFIXES_NAMED_MAX: Final = 10
+_LOCKS_NAMED_MAX: Final = 100
 
 
 def describe_side_effects(made: PolicyBody, before: Sequence[PolicyBody] | None) -> list[str]:
@@ -22,6 +24,40 @@ def describe_side_effects(made: PolicyBody, before: Sequence[PolicyBody] | None)
         return ["The previous policies could not be read, so some of their rules may have ended."]
     warnings = (_describe_lost_rules(made, before), _describe_exempt_prefixes(made, before))
     return [warning for warning in warnings if warning]
+
+
+def describe_raised_limits(
+    made: PolicyBody, before: Sequence[PolicyBody] | None, old_limits: Mapping[str, int]
+) -> list[str]:
+    """Return the lines of a warning about the locks whose ``old_limits`` ``made`` has raised."""
+    exempt = tuple(
+        policy.prefix for policy in before or () if len(policy.prefix) > len(made.prefix)
+    )
+    raised = [
+        f"  {lock!r}: from {limit} to {made.limit}"
+        for lock, limit in old_limits.items()
+        if limit < (made.limit or 0) and not lock.startswith(exempt)
+    ]
+    if not raised:
+        return []
+    if len(raised) > _LOCKS_NAMED_MAX:
+        raised[_LOCKS_NAMED_MAX:] = [f"  and {len(raised) - _LOCKS_NAMED_MAX} more"]
+    return [
+        "This has raised the limit of held locks, so they may have more holders already:",
+        *raised,
+        "To change only one lock, set the policy for its full name.",
+        f"To undo the change, which ends no hold: {_format_undo(made.prefix, before)}",
+    ]
+
+
+def _format_undo(prefix: str, before: Sequence[PolicyBody] | None) -> str:
+    if before is None:
+        return "set the previous policy again, or drop this one if there was none."
+    previous = find_applicable_policy(before, prefix)
+    if previous is None or previous.prefix != prefix:
+        return format_command("gorilla policy drop", [prefix])
+    options = shlex.split(" ".join(_format_options(previous).values())) or ["--no-rules"]
+    return format_command("gorilla policy set", [prefix], *options)
 
 
 def find_applicable_policy(policies: Sequence[PolicyBody], prefix: str) -> PolicyBody | None:
