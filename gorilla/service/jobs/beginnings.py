@@ -99,8 +99,10 @@ def _list_beginnings_ms(job: JobStatus, label: str) -> list[int]:
 def _was_started_in_time(runs: RunHistory, missed: ScheduleStatus, label: str) -> bool:
     """Return whether the schedule's first or last start shows that a due time was not missed."""
     schedule = runs.find_schedule(label) or missed.schedule
-    if missed.due_wall_ms == schedule.first_due_wall_ms:
+    if missed.due_wall_ms == schedule.first_due_wall_ms and not schedule.registered_wall_ms:
         return True
+    if all(run.label != label for run in list_ended_runs(runs)):
+        return False  # the beginning of the run in progress is exact, whatever its start states
     is_last_due_time = missed.due_wall_ms == schedule.last_due_wall_ms
     return is_last_due_time and schedule.last_start_wall_ms < missed.missed_wall_ms
 

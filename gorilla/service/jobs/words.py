@@ -5,6 +5,7 @@ arguments is the finding's own command, or else ends the remedy, so that a reade
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from math import ceil
 from typing import Final, NamedTuple
 
 from msgspec import UNSET
@@ -22,6 +23,7 @@ from gorilla.service.jobs.causes import (
 from gorilla.service.jobs.instability import RELAPSE_MS_MAX
 from gorilla.service.jobs.problems import Finding, Kind
 from gorilla.service.jobs.records import ActiveRun, MissedRun, list_failures, parse_expression_of
+from gorilla.service.jobs.starts import ScheduledJobStart
 from gorilla.service.jobs.states import JobState, ScheduleStatus
 from gorilla.service.jobs.views import JobView
 from gorilla.text.quantities import format_count, format_duration, format_exact_duration
@@ -115,7 +117,7 @@ def _explain_failure(view: JobView, finding: Finding) -> _Words:
         check = f"Find the error in the job's output on {machine}, and correct it."
     rerun, command = _suggest_rerun(view, finding.schedule, run)
     if _has_no_attempt_left(view, finding.schedule, run):
-        rerun, command = _add_advice_on_attempts(view, run, rerun, command)
+        rerun = _add_advice_on_attempts(view, run, rerun, command)
     remedy = _join_sentences(check, rerun)
     return _Words(
         title, _join_sentences(why, _name_schedule(view, finding)), remedy, command, [machine]
@@ -280,7 +282,7 @@ def _suggest_rerun(
     if _is_run_in_progress(view, status):
         return "A run is in progress; the problem ends when a run succeeds.", ""
     if status is not None:
-        options = _list_rerun_options(view, status)
+        options = _list_rerun_options(view, status, failure)
     elif failure is not None and not failure.due_wall_ms:
         options = [f"--once-for={failure.label}"]
     else:
@@ -319,22 +321,23 @@ def _has_no_attempt_left(view: JobView, status: ScheduleStatus | None, failure: 
     return 0 < status.schedule.attempts <= used
 
 
-def _add_advice_on_attempts(
-    view: JobView, failure: JobRun, rerun: str, command: str
-) -> tuple[str, str]:
-    runs = view.status.runs
-    needed = runs.count_attempts(failure.label, failure.due_wall_ms) + 1
-    can_raise = needed <= ATTEMPTS_MAX
-    if can_raise and command.startswith("gorilla job run "):
+def _count_needed_attempts(view: JobView, failure: JobRun) -> int:
+    return view.status.runs.count_attempts(failure.label, failure.due_wall_ms) + 1
+
+
+def _add_advice_on_attempts(view: JobView, failure: JobRun, rerun: str, command: str) -> str:
+    needed = _count_needed_attempts(view, failure)
+    if needed > ATTEMPTS_MAX:
+        forget = format_command("gorilla label forget", [view.status.runs.lock, failure.label])
+        first = "No attempt is left for this due time, so first allow new attempts as an operator."
+        return f"{first} {rerun} The operator's command is: {forget}"
+    if command.startswith("gorilla job run "):
         # gorilla job run raises the limit itself, so this continues the advice for older clients.
-        return f"{rerun.removesuffix('.')}, with --attempts {needed}.", command
-    forget = format_command("gorilla label forget", [runs.lock, failure.label])
-    raising = "raise --attempts, or " if can_raise else ""
-    first = (
-        f"No attempt is left for this due time, so first {raising}allow new attempts as an "
-        "operator."
+        return f"{rerun.removesuffix('.')}, with --attempts {needed}."
+    return (
+        f"{rerun} No attempt is left, so --attempts {needed} must replace the job's own limit. The "
+        "cluster stores the higher limit until a start gives another one."
     )
-    return f"{first} {rerun} The operator's command is: {forget}", command
 
 
 def _is_run_in_progress(view: JobView, status: ScheduleStatus | None) -> bool:
@@ -359,17 +362,30 @@ def _find_latest_missed_ms(view: JobView, status: ScheduleStatus) -> int:
     return latest_ms
 
 
-def _list_rerun_options(view: JobView, status: ScheduleStatus) -> list[str]:
-    """Return the options of a rerun; it restates all settings, which it would otherwise reset."""
-    schedule = status.schedule
+def _choose_rerun_start_ms(view: JobView, status: ScheduleStatus) -> int:
+    """Return a fixed time, because "now" may belong to the next due time when it is typed."""
     # If several due times were missed, only a run for the latest puts the job back on schedule.
     due_ms = _find_latest_missed_ms(view, status)
+    if status.state is not JobState.MISSED:
+        return due_ms
+    # A start within the grace would look like a punctual one that did not get the lock.
+    late_ms = max(due_ms, ceil(status.missed_wall_ms / 1_000) * 1_000)
+    _, due = ScheduledJobStart(status.schedule.expression, status.schedule.zone).resolve(late_ms)
+    return late_ms if due.wall_ms == due_ms else due_ms
+
+
+def _list_rerun_options(view: JobView, status: ScheduleStatus, failure: JobRun | None) -> list[str]:
+    """Return the options of a rerun; it restates all settings, which it would otherwise reset."""
+    schedule = status.schedule
+    attempts = schedule.attempts
+    if failure is not None and _has_no_attempt_left(view, status, failure):
+        attempts = min(_count_needed_attempts(view, failure), ATTEMPTS_MAX)
     grace_ms = status.calendar.grace_ms(status.due_wall_ms, schedule.grace_ms)
     return [
         *("--schedule", schedule.expression, "--time-zone", schedule.zone),
         *("--grace", format_exact_duration(grace_ms / 1_000)),
-        *(("--attempts", str(schedule.attempts)) if schedule.attempts else ()),
-        *("--started-at", f"{format_timestamp(due_ms)}Z"),
+        *(("--attempts", str(attempts)) if attempts else ()),
+        *("--started-at", f"{format_timestamp(_choose_rerun_start_ms(view, status))}Z"),
     ]
 
 

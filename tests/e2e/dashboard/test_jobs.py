@@ -151,11 +151,11 @@ async def test_each_problem_of_a_job_is_counted_and_shown_with_its_remedy(tmp_pa
         await page.until("gorilla label forget -- -ahead '", "#view .concern")
         await page.until("dated in the future", "#view .concern")
         await page.go("#/lock/-mail")
-        await page.until("gorilla label forget -- -mail '", "#view .remedy")
+        await page.until("No attempt is left, so --attempts 2", "#view .remedy")
         repeat = shlex.split(await page.text("#view .command code"))
 
     parsed = run_command.make_context("run", repeat[2:]).params
-    assert (parsed["resource"], parsed["command"], parsed["attempts"]) == ("-mail", ("COMMAND",), 1)
+    assert (parsed["resource"], parsed["command"], parsed["attempts"]) == ("-mail", ("COMMAND",), 2)
 
 
 FAILURE = f"Traceback:\n\tconnect({'x' * 400})\n<b>password</b> authentication failed"

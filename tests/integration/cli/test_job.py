@@ -261,13 +261,10 @@ def test_job_show_says_how_to_run_a_due_time_whose_attempts_are_used_up(shell, j
     jobs.run("2027-03-01 21:00", "mail", 3, attempts=1, **NIGHTLY)
 
     shown = shell.done("job", "show", "mail")
-    [forget] = re.findall(r"gorilla (label forget .*)", shown)
-    shell.done(*shlex.split(forget))
 
     assert re.search("attempts +1 for each due time", shown)
-    assert " --attempts 1 " in shown
-    assert "as an operator" in " ".join(shown.split())
-    jobs.run("2027-03-01 21:30", "mail", attempts=1, **NIGHTLY)
+    assert " --attempts 2 --started-at " in shown
+    assert "stores the higher limit" in " ".join(shown.split())
 
 
 def test_suggested_commands_do_not_take_a_jobs_name_for_an_option(shell, jobs):

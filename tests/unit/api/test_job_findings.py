@@ -196,7 +196,7 @@ async def test_a_stopped_run_fails_at_once_unless_an_attempt_is_left(attempts, k
         if kind:
             assert (await site.state(), site.told["kind"]) == (kind, kind)
             assert "The run on web-1 began" in site.told["why"]
-            assert ("gorilla label forget" in site.told["remedy"]) == (attempts == 1)
+            assert ("--attempts 2" in site.told["remedy"]) == (attempts == 1)
 
 
 @on_virtual_time
