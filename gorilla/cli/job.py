@@ -32,6 +32,9 @@ def run(cli: CliState, /, *, name: str, schedule: str | None, again: bool) -> in
     The line's guard and a pause of the job still apply. If the due time has no attempt left, this
     run gets one more; the job's limit stays as it is.
 
+    The job sees today's date. If the line begins with a test of the date that would skip the work
+    now, nothing is run or recorded, and the message says how to run the work under its lock.
+
     The exit code is 0 if the cluster has recorded a success for the due time, now or earlier, and
     the job's own code if the run fails. It is 1 if a guard, a pause or a held lock prevents the
     run, and 75 if the outcome is unknown. It is 4 if this user has no such line here; the

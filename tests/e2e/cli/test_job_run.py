@@ -5,7 +5,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -183,6 +183,44 @@ def test_a_guard_and_a_pause_prevent_the_run(machine):
     assert failed[:2] == (5, "alert\n")
     assert "it is paused until" in paused[2]
     assert machine.list_outcomes("held") == ["failed"]
+
+
+def test_a_false_test_of_the_date_leaves_the_job_failed_and_the_advice_does_the_work(machine):
+    line = "if [ $(date +\\%d) = 01 ]; then ./work; fi"
+    machine.schedule(f"gorilla cron month-end --and ledger -c '{line}' || echo alert")
+    machine.install("date", "echo 01")
+    machine.install("work", "exit 5")
+    failed = machine.run("gorilla job run month-end")
+    machine.install("date", "echo 02")
+    machine.install("work", f"gorilla lock list --endpoint {machine.url}")
+
+    refusals = [machine.run(f"gorilla job run month-end {option}") for option in ("", "--again")]
+    machine.install("advice", refusals[0][2].rpartition("type: ")[2])
+    code, held, err = machine.run("advice")
+    machine.schedule(f"env -u _GORILLA_RERUN gorilla cron month-end -c '{line}'")
+    refusals.append(machine.run("gorilla job run month-end"))
+
+    assert failed[0] == 5
+    assert [refusal[:2] for refusal in refusals] == 3 * [(ExitCode.CONFLICT, "")]
+    assert (code, "month-end" in held, "ledger" in held) == (0, True, True), err
+    assert machine.list_outcomes("month-end") == ["failed"]
+
+
+@pytest.mark.parametrize(("state", "days", "work"), [("missed", 1, "true"), ("failed", 0, "false")])
+def test_the_command_that_is_offered_for_a_job_without_a_crontab_works(machine, state, days, work):
+    due = datetime.now(UTC) - timedelta(days=days, hours=5)
+    options = f"--schedule '{due.minute} {due.hour} * * *' --time-zone UTC --attempts 1"
+    machine.run_connected(f"gorilla run {state} {options} --started-at '{due:%F %R}' {work}")
+    [finding] = machine.get_job(state)["findings"]
+
+    code, out, err = machine.run_connected(
+        finding["command"].replace("COMMAND", f"gorilla job show {state}")
+    )
+
+    assert (finding["kind"], code, machine.get_job(state)["state"]) == (state, 0, "ok"), err
+    assert f"{state}, running" in out
+    assert "did not get" not in " ".join(out.split())
+    assert "warning" not in err
 
 
 def test_one_of_several_lines_is_chosen_by_its_schedule(machine):

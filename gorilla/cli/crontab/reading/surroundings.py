@@ -13,6 +13,7 @@ from gorilla.cli.crontab.reading.programs import PossiblePath
 from gorilla.values.files import FileError, read_text_file
 
 PAM_ENVIRONMENT_FILE: Final = "/etc/environment"
+_LOCALE_FILE: Final = "/etc/default/locale"
 
 _SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin"
 
@@ -85,8 +86,17 @@ def read_pam_variables(cron: Cron) -> dict[str, str]:
     """Return the variables that PAM may give to the lines; that depends on cron's build."""
     if cron not in {Cron.DEBIAN, Cron.CRONIE}:
         return {}
+    return _read_assignments(PAM_ENVIRONMENT_FILE)
+
+
+def read_locale_variables(cron: Cron) -> dict[str, str]:
+    """Return the system's locale, which Debian's cron reads after the other variables of PAM."""
+    return _read_assignments(_LOCALE_FILE) if cron is Cron.DEBIAN else {}
+
+
+def _read_assignments(path: str) -> dict[str, str]:
     try:
-        text = read_text_file(PAM_ENVIRONMENT_FILE)
+        text = read_text_file(path)
     except FileError:
         return {}
     assignments = re.findall(r"(?m)^[ \t]*(?:export[ \t]+)?(\w+)=(.*)", text)

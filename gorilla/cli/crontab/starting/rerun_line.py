@@ -13,16 +13,22 @@ from typing import Final
 import msgspec
 
 from gorilla.cli.crontab.reading.daemon import CRONTAB_VARIABLE, RERUN_VARIABLE, find_daemon
-from gorilla.cli.crontab.reading.lines import Cron, CronLine
+from gorilla.cli.crontab.reading.lines import DEFAULT_SHELL, Cron, CronLine
 from gorilla.cli.crontab.reading.own_line import OwnLine, list_job_lines
 from gorilla.cli.crontab.reading.surroundings import (
     Surroundings,
     find_possible_path,
     find_surroundings,
     find_user,
+    read_locale_variables,
     read_pam_variables,
 )
 from gorilla.cli.crontab.reading.time_fields import are_equal_schedules
+from gorilla.cli.crontab.starting._date_tests import (
+    build_skip_error,
+    find_skipped_work,
+    format_locked_run,
+)
 from gorilla.cli.crontab.starting.rerun_records import RunRecords
 from gorilla.cli.crontab.starting.rerun_reports import ReportReceiver, RerunReport, RerunRequest
 from gorilla.cli.failures import CommandError, ExitCode, explain_error
@@ -37,6 +43,8 @@ from gorilla.wire.jobs import JobBody
 
 _KEY_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT)
 _FORWARDED_SIGNALS: Final = (*_KEY_SIGNALS, signal.SIGTERM, signal.SIGHUP)
+_ISOLATING_WORDS: Final = frozenset({"sudo", "doas", "su", "runuser", "-i", "-u"})
+"""Before gorilla, these programs and options of ``env`` may keep the request from it."""
 
 
 def rerun_line(cli: CliState, name: str, schedule: str | None, *, again: bool) -> int:
@@ -146,6 +154,7 @@ def _describe_machines(job: JobBody) -> str:
 def _run_line(name: str, own: OwnLine, cron: Cron, *, again: bool) -> RerunReport:
     line = own.line.move_option_to_head() if cron is Cron.CRONIE else own.line
     surroundings = _complete_surroundings(line, cron)
+    _refuse_hidden_date_test(name, own, surroundings)
     records = RunRecords(name, _read_schedule(own), surroundings)
     # A gorilla that does not get the request recognises a start by hand by its TERM.
     added = {} if "TERM" in surroundings.environment else {"TERM": "dumb"}
@@ -173,10 +182,33 @@ def _run_line(name: str, own: OwnLine, cron: Cron, *, again: bool) -> RerunRepor
     return report
 
 
+def _refuse_hidden_date_test(name: str, own: OwnLine, surroundings: Surroundings) -> None:
+    """Evaluate the test of the date here if the line's gorilla, which knows best, may not do so."""
+    invocation = own.invocation
+    wrappers = {
+        word.text.rpartition("/")[2]
+        for word in invocation.own.words
+        if word.start < invocation.program.start
+    }
+    # Between double quotes, the shell replaces $(date) before gorilla sees it.
+    is_expanded = not all(word.is_known for word in invocation.work_words)
+    if not (invocation.is_nested or wrappers & _ISOLATING_WORDS or is_expanded):
+        return
+    shell = [own.line.variables.get("SHELL") or DEFAULT_SHELL, "-c"] if invocation.line else []
+    with surroundings.entered():
+        work = find_skipped_work([*shell, *invocation.work])
+    if work:
+        raise build_skip_error(
+            name,
+            "type the line with this in place of its gorilla command, adding the line's options "
+            f"for other locks and for the connection: {format_locked_run(name, (), work)}",
+        )
+
+
 def _complete_surroundings(line: CronLine, cron: Cron) -> Surroundings:
     """Add the variables that a line gets only on some systems to those that it always gets."""
     certain = find_surroundings(line, cron)
-    variables = read_pam_variables(cron)
+    variables = read_pam_variables(cron) | read_locale_variables(cron)
     if certain.user and cron in {Cron.CRONIE, Cron.BUSYBOX}:
         variables["USER"] = certain.user.pw_name
     variables |= certain.environment

@@ -5,6 +5,7 @@ clears the variables. Only the cluster's records can then tell whether the job h
 """
 
 import os
+import re
 from typing import Final
 
 from gorilla.cli.crontab.clients import create_client
@@ -55,6 +56,11 @@ class RunRecords:
         line_guard = _name_line_guard(invocation) if has_found_programs else ""
         if line_guard:
             sentences.append(f"Its guard, `{line_guard}`, also applies by hand.")
+        if job and re.search(r"\bdate\b", line_guard):
+            sentences.append(
+                "To run the work under its lock on another day, type the line without that test, "
+                "with gorilla run for gorilla cron, and without the options of its schedule."
+            )
         # REFUSED is also the code of a start that has no attempt left.
         is_explained = job and line_guard and code != ExitCode.REFUSED
         if not is_explained:

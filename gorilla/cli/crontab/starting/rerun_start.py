@@ -17,6 +17,11 @@ import msgspec
 from msgspec.structs import replace
 
 from gorilla.cli.crontab.reading.daemon import RERUN_VARIABLE
+from gorilla.cli.crontab.starting._date_tests import (
+    build_skip_error,
+    find_skipped_work,
+    format_locked_run,
+)
 from gorilla.cli.crontab.starting.rerun_reports import (
     RerunReport,
     RerunRequest,
@@ -48,7 +53,7 @@ from gorilla.client.errors import (
 )
 from gorilla.client.recurrence import Recurrence
 from gorilla.text.quantities import format_duration
-from gorilla.text.shell import format_command
+from gorilla.text.shell import format_command, shell_quote
 from gorilla.wire.jobs import JobBody, JobRunBody
 from gorilla.wire.schedules import ATTEMPTS_MAX
 
@@ -113,6 +118,7 @@ class _Rerun:
                 fetch_job = partial(self._cli.client().jobs.show, self._name)
                 self._before = job.wrapper.acquire(fetch_job)
             self._refuse_paused_or_running_job()
+            self._refuse_skipped_work()
             try:
                 return self._run_due_time(job)
             except AlreadyDone as error:
@@ -137,6 +143,18 @@ class _Rerun:
                     f"outcome, see: {self._format_show_command()}",
                     ExitCode.CONFLICT,
                 )
+
+    def _refuse_skipped_work(self) -> None:
+        work = find_skipped_work(self._words)
+        if work is None:
+            return
+        # The person's shell may name another cluster, whose lock would protect nothing.
+        options = [f"--endpoint={endpoint}" for endpoint in self._cli.settings.endpoints]
+        options += [f"--and={lock}" for lock in self._options.others]
+        if self._options.wait_all:
+            options.append("--wait-all")
+        command = format_locked_run(self._name, options, work)
+        raise build_skip_error(self._name, f"type: cd {shell_quote(Path.cwd())} && {command}")
 
     def _run_due_time(self, job: LockedJob) -> RerunReport:
         lock = self._acquire_with_next_attempt(job)
