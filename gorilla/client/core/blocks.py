@@ -325,7 +325,7 @@ def _collect_items(function: object, work: Generator[object, None, object]) -> I
 
 
 def _add_item(function: object, items: list[object], item: object) -> None:
-    if _may_be_unstarted_work(function, item) and _is_own_generator(function, item):
+    if _may_be_unstarted_work(function, item):
         _refuse_late_work(function)
     if len(items) >= COLLECTED_ITEMS_MAX:
         raise TypeError(

@@ -69,6 +69,7 @@ DEFERRED = [
     wrap(generator),
     wrap(functools.partial(generator)),
     wrap(generator, lambda rows: (part for part in [rows])),
+    wrap(generator, lambda rows: (pass_on(part) for part in [rows])),
     wrap(generator, contextlib.contextmanager(pass_on)),
     wrap(async_generator, pass_on_async),
     wrap(async_generator),
