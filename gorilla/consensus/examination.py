@@ -18,6 +18,7 @@ from gorilla.consensus.identity import (
     GENESIS_FILE,
     IDENTITY_FILE,
     OPERATOR_KEY_FILE,
+    REVERSION_FILE,
     DirectoryIdentity,
     GenesisRef,
     IdentityError,
@@ -356,7 +357,7 @@ class DirectoryExamination:
 
 
 def _is_gorilla_file(name: str) -> bool:
-    return name in {LOSSES_FILE, SYNC_MARKS_FILE, OPERATOR_KEY_FILE} or bool(
+    return name in {LOSSES_FILE, SYNC_MARKS_FILE, OPERATOR_KEY_FILE, REVERSION_FILE} or bool(
         _SEGMENT_NAME_PATTERN.fullmatch(name) or _SNAPSHOT_NAME_PATTERN.fullmatch(name)
     )
 

@@ -18,6 +18,7 @@ from gorilla.consensus.remedies import NEWER_RELEASE_ADVICE, REPLACE_MEMBER_ADVI
 from gorilla.service.ports import Member
 
 IDENTITY_FILE: Final = "identity.json"
+REVERSION_FILE: Final = "reversion.json"
 OPERATOR_KEY_FILE: Final = "operator.key"
 """The local operator's credential: ``gorillad`` uses it to show that it can read the directory."""
 GENESIS_FILE: Final = "genesis.snap"

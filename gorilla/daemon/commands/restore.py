@@ -94,6 +94,12 @@ def declare_restore_command(command: argparse.ArgumentParser) -> None:
         help="with --from: ignore the configured database, if it is lost too",
     )
     command.add_argument(
+        "--stop-at-failing-entry",
+        action="store_true",
+        help="with --from: if a log entry can't be applied, restore the state before it, and lose "
+        "that entry and all later ones",
+    )
+    command.add_argument(
         "--above",
         type=count_type,
         default=0,
@@ -209,6 +215,8 @@ def _check_source_options(arguments: argparse.Namespace) -> None:
     if arguments.survivor is None:
         if arguments.without_database:
             raise CommandError("--without-database needs --from DIRECTORY", ExitCode.USAGE)
+        if arguments.stop_at_failing_entry:
+            raise CommandError("--stop-at-failing-entry needs --from DIRECTORY", ExitCode.USAGE)
     elif arguments.snapshot != "latest" or arguments.cluster is not None:
         raise CommandError("name a directory or a snapshot or a cluster, only one", ExitCode.USAGE)
     elif is_in_use(arguments.survivor):
@@ -266,7 +274,9 @@ async def _plan_restore(
     arguments: argparse.Namespace, settings: CommandSettings, archive: "PostgresSnapshots | None"
 ) -> RestorePlan:
     if archive is None or arguments.survivor is not None:
-        source = read_surviving_member_state(arguments.survivor)
+        source = read_surviving_member_state(
+            arguments.survivor, stop_at_failing_entry=arguments.stop_at_failing_entry
+        )
         meta = source.meta
         what = f"data of {meta.node} in cluster {meta.cluster_id}, up to entry {meta.applied_index}"
     else:

@@ -18,8 +18,10 @@ from gorilla.daemon.failures import CommandError
 from gorilla.domain.codec import FormatError, decode_entry
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL, require_support
+from gorilla.service.replication.entry_failure import EntryFailedError, raise_entry_failure
 from gorilla.service.snapshots.archive import SURVIVING_MEMBER_SNAPSHOT_ID, StoredSnapshot
 from gorilla.service.snapshots.restore import VerifiedSnapshot, longest_ttl_ms
+from gorilla.text.quantities import format_count
 
 _AUDIT_TIMESTAMP_LAG_MS: Final = 1_000
 """Approximate upper bound on the delay between an audited action's log entry and its response. The
@@ -30,11 +32,13 @@ _ALTERNATIVES_HINT: Final = (
 )
 
 
-def read_surviving_member_state(directory: Path) -> VerifiedSnapshot:
+def read_surviving_member_state(
+    directory: Path, *, stop_at_failing_entry: bool = False
+) -> VerifiedSnapshot:
     """Return the state that results from replaying a stopped member's journal on its snapshot.
 
     Raises:
-        CommandError: The directory has no state, or is damaged.
+        CommandError: The directory has no state, is damaged, or has an entry that fails.
         OSError: The directory can't be read.
 
     """
@@ -46,7 +50,7 @@ def read_surviving_member_state(directory: Path) -> VerifiedSnapshot:
                 f"{directory} is not the data directory of a member. {_ALTERNATIVES_HINT}"
             )
         log = read_journal(disk, identity.node_id, must_exist=True).log
-        table, index = _replay_log_on_snapshot(disk, log)
+        table, index, lost = _replay_applicable_entries(disk, log, may_stop=stop_at_failing_entry)
     except (IdentityError, CorruptJournalError, CorruptSnapshotError, FormatError) as error:
         problem = getattr(error, "problem", error)  # omit the remedy: it assumes a live cluster
         raise CommandError(f"{directory} can't be read: {problem}. {_ALTERNATIVES_HINT}") from error
@@ -68,11 +72,30 @@ def read_surviving_member_state(directory: Path) -> VerifiedSnapshot:
         digest="",
         size_bytes=0,
     )
-    return VerifiedSnapshot(meta=meta, table=table, longest_ttl_ms=longest_ttl_ms(table))
+    return VerifiedSnapshot(
+        meta=meta, table=table, longest_ttl_ms=longest_ttl_ms(table), lost_entries=lost
+    )
 
 
-def _replay_log_on_snapshot(disk: ReadOnlyDirectory, log: Log) -> tuple[LockTable, int]:
-    """Return the state after the last entry, and the index of that entry.
+def _replay_applicable_entries(
+    disk: ReadOnlyDirectory, log: Log, *, may_stop: bool
+) -> tuple[LockTable, int, int]:
+    """Return the state, the index of its last entry, and the number of entries left out."""
+    try:
+        return *_replay_log_on_snapshot(disk, log, log.last_index), 0
+    except EntryFailedError as error:
+        lost = log.last_index - error.index + 1
+        if not may_stop:
+            raise CommandError(
+                f"{error}. To restore the state before that entry, and lose "
+                f"{format_count(lost, 'entry', 'entries')}, add --stop-at-failing-entry"
+            ) from error
+    # The failed entry may have changed a part of the table, so begin again.
+    return *_replay_log_on_snapshot(disk, log, log.last_index - lost), lost
+
+
+def _replay_log_on_snapshot(disk: ReadOnlyDirectory, log: Log, last: int) -> tuple[LockTable, int]:
+    """Return the state after entry ``last`` or a later snapshot, and the index of that state.
 
     Entries beyond the commit index count too. The lost majority may have committed them; if not,
     their callers received an indefinite outcome.
@@ -88,8 +111,11 @@ def _replay_log_on_snapshot(disk: ReadOnlyDirectory, log: Log) -> tuple[LockTabl
     if pair is not None and not log.has_consecutive_entries(*pair):
         return table, index  # the snapshot came from a leader, and replaces the journal
     for command, at, _ in log.entries:
-        if at > index and command.startswith(PAYLOAD_PREFIX):
+        if index < at <= last and command.startswith(PAYLOAD_PREFIX):
             entry = decode_entry(command[len(PAYLOAD_PREFIX) :])
             require_support(entry.raises_to or 1, FEATURE_LEVEL)
-            table.apply(entry)
-    return table, max(index, log.last_index)
+            try:
+                table.apply(entry)
+            except Exception as error:
+                raise_entry_failure(at, error)
+    return table, max(index, last)

@@ -56,6 +56,7 @@ from gorilla.daemon.node.metrics import (
     RaftMetrics,
     register_metrics,
 )
+from gorilla.daemon.node.reversion_file import load_reversion_record, save_reversion_record
 from gorilla.daemon.node.services import NodeServices
 from gorilla.daemon.node.startup import (
     StartupAbortedError,
@@ -73,6 +74,8 @@ from gorilla.logs import NodeLogContext, set_up_logging
 from gorilla.service.background import run_with_restarts
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Clock, Member, Role
+from gorilla.service.replication.entry_failure import EntryFailedError
+from gorilla.service.snapshots.reversion import ReversionDetector
 from gorilla.service.time import SystemClock
 from gorilla.text.extras import DISTRIBUTION_NAME
 
@@ -360,9 +363,22 @@ class NodeProcess:
             services.upgrade,
             on_drain=services.cluster.set_drained,
         )
+        if services.archive is not None:
+            detector = self._build_reversion_detector(read_progress.disk, engine, journal)
+            services.snapshot_writer.guard_with(detector)
         network.attach(driver)
         driver.start()
         return driver, changes
+
+    def _build_reversion_detector(
+        self, disk: DirectoryDisk, engine: Engine, journal: Journal
+    ) -> ReversionDetector:
+        def read_journal_end() -> int | None:
+            is_sole = [member.id for member in engine.membership.members] == [engine.me.id]
+            return journal.last_index if is_sole else None
+
+        record, save = load_reversion_record(disk), partial(save_reversion_record, disk)
+        return ReversionDetector(record, save, read_journal_end, self._clock.wall_ms())
 
     async def _start_http_server(
         self, services: NodeServices, membership: MembershipService
@@ -472,6 +488,14 @@ def fail_stop(error: BaseException) -> None:
         code = ExitCode.REMOVED
     elif isinstance(error, ClusterVersionError):
         _fail_stop_log.critical("this node stops itself: %s", error)
+    elif isinstance(error, EntryFailedError):
+        _fail_stop_log.critical("please report this bug", exc_info=error.__cause__)
+        _fail_stop_log.critical(
+            "this node stops itself: %s. If a majority stops at this entry again after a restart, "
+            "use `gorillad restore --from DIRECTORY --stop-at-failing-entry` "
+            "(docs/operations/backup-and-restore.md#when-an-entry-stops-every-node)",
+            error,
+        )
     else:
         _fail_stop_log.critical("this node stops itself: %s", error, exc_info=error)
     logging.shutdown()

@@ -26,6 +26,7 @@ from gorilla.service.replication.early_batches import (
     EarlyBatchDetector,
     ReleaseCommand,
 )
+from gorilla.service.replication.entry_failure import raise_entry_failure
 from gorilla.service.time import ClusterClock
 
 _log = logging.getLogger("gorilla.service.replica")
@@ -272,6 +273,7 @@ class LockReplica:
         Raises:
             FormatError: The entry can't be read, or raises the cluster version above what this
                 software supports. The node must then stop.
+            EntryFailedError: Applying the entry raised an exception. The node must stop too.
 
         """
         assert index > self.applied_index
@@ -279,27 +281,30 @@ class LockReplica:
         raises = bool(entry.raises_to) and entry.raises_to > self.table.cluster_version
         if entry.raises_to:
             require_support(entry.raises_to, self.supported)
-        applied = self.table.apply(entry)
-        self._record_applied(index)
-        if raises:
-            _log.info("the cluster version is now %d", entry.raises_to)
-            self.allows_fast_paths = entry.raises_to >= LATENCY_OPTIMISATIONS_LEVEL
-        if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
-            self._composed_ms = None
-            self._delay_next_expiry_entry()
-        for origin, number, outcome in applied.outcomes:
-            if origin == self._origin:
-                self._resolve(number, outcome)
-        if self.table.access.changes != self._access_changes:
-            self._notify_access_watchers()
-        self.last_entry_woke_remote_waiter = bool(applied.turns) and self._notify_waiters_of_turns(
-            applied.turns
-        )
-        if applied.events:
-            if self.wants_uncommitted_entries and self._on_events is not None:
-                self._on_events(applied.events)
-            for watcher in self._watchers:
-                watcher(index, applied.events)
+        try:
+            applied = self.table.apply(entry)
+            self._record_applied(index)
+            if raises:
+                _log.info("the cluster version is now %d", entry.raises_to)
+                self.allows_fast_paths = entry.raises_to >= LATENCY_OPTIMISATIONS_LEVEL
+            if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
+                self._composed_ms = None
+                self._delay_next_expiry_entry()
+            for origin, number, outcome in applied.outcomes:
+                if origin == self._origin:
+                    self._resolve(number, outcome)
+            if self.table.access.changes != self._access_changes:
+                self._notify_access_watchers()
+            self.last_entry_woke_remote_waiter = bool(
+                applied.turns
+            ) and self._notify_waiters_of_turns(applied.turns)
+            if applied.events:
+                if self.wants_uncommitted_entries and self._on_events is not None:
+                    self._on_events(applied.events)
+                for watcher in self._watchers:
+                    watcher(index, applied.events)
+        except Exception as error:
+            raise_entry_failure(index, error)
         return max(len(applied.outcomes), len(applied.events))
 
     def preview_entry(self, payload: bytes) -> None:

@@ -71,6 +71,8 @@ class VerifiedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     longest_ttl_ms: int
     """The longest TTL of a lease or session in the snapshot, or 0 if there is none. Leases and
     sessions created after the snapshot may have had longer TTLs."""
+    lost_entries: int = 0
+    """How many entries of a survivor's journal were left out, from one that fails to the end."""
 
 
 class HoldOff(msgspec.Struct, frozen=True):
@@ -269,6 +271,7 @@ async def plan_restore(
     else:
         tokens = replay_token_revocations(table.access, changes, meta.taken_ms)
     findings = [
+        *_describe_lost_entries(source),
         *newer,
         *_describe_clock_skew(meta, later_history, wall_ms),
         f"Restored {format_count(table.lease_count, 'lock')} as of "
@@ -280,7 +283,8 @@ async def plan_restore(
         *carry_over_runs(table, later_history, meta.taken_ms),
     ]
     found_ms = max(source.longest_ttl_ms, later_history.longest_timeout_ms if later_history else 0)
-    is_known = found_ms and not (later_history and later_history.unknown_timeout_count)
+    has_unknown = source.lost_entries or (later_history and later_history.unknown_timeout_count)
+    is_known = found_ms and not has_unknown
     proposal_s = math.ceil(deadline_ms(0, found_ms) / 1_000) if is_known else None
     return RestorePlan(
         source=source,
@@ -293,6 +297,17 @@ async def plan_restore(
 
 def _format_time_with_age(at_ms: int, wall_ms: int) -> str:
     return f"{format_timestamp(at_ms)} UTC, {format_duration((wall_ms - at_ms) / 1_000)} ago"
+
+
+def _describe_lost_entries(source: VerifiedSnapshot) -> list[str]:
+    if not source.lost_entries:
+        return []
+    return [
+        f"Entry {source.meta.applied_index + 1} can't be applied, so the restore LOSES "
+        f"{format_count(source.lost_entries, 'entry', 'entries')}, from that entry to the end of "
+        "the journal. The same request would stop the new cluster too, and clients repeat their "
+        "requests: stop its sender before you start the nodes."
+    ]
 
 
 def _describe_newer_snapshots(
@@ -349,6 +364,8 @@ def _describe_history_coverage(
 def _explain_proposed_hold_off(
     proposal_s: int | None, source: VerifiedSnapshot, later_history: PostSnapshotHistory | None
 ) -> str:
+    if source.lost_entries:
+        return "No hold-off can be proposed: the lost entries may have granted any timeout."
     if later_history is not None and later_history.unknown_timeout_count:
         return (
             "No hold-off can be proposed: the history does not know the timeout of "

@@ -27,6 +27,7 @@ from gorilla.service.snapshots.archive import (
     StoreOutcomeUnknownError,
 )
 from gorilla.service.snapshots.packing import pack
+from gorilla.service.snapshots.reversion import ReversionDetector
 from gorilla.service.time import wall_time
 
 STORE_TIMEOUT_S: Final = 600.0
@@ -87,6 +88,8 @@ class SnapshotHealth(msgspec.Struct, frozen=True, kw_only=True):
     failed_total: int = 0
     last_duration_s: float | None = None
     """Seconds for packing and storing this node's last snapshot."""
+    later_snapshot: int | None = None
+    """The id of a snapshot with changes that this node has lost; no more snapshots are stored."""
 
 
 class SnapshotWriter:
@@ -138,6 +141,10 @@ class SnapshotWriter:
         self._last_own_snapshot: tuple[int, StoredSnapshot] | None = None
         self._stored_total = 0
         self._last_duration_s: float | None = None
+        self._reversion: ReversionDetector | None = None
+
+    def guard_with(self, reversion: ReversionDetector) -> None:
+        self._reversion = reversion
 
     async def run(self, stop: asyncio.Event) -> None:
         """Keep the archive up to date until ``stop`` is set, or until cancelled."""
@@ -218,10 +225,13 @@ class SnapshotWriter:
             stored_total=self._stored_total,
             failed_total=self._alarm.total,
             last_duration_s=self._last_duration_s,
+            later_snapshot=None if self._reversion is None else self._reversion.later_snapshot,
         )
 
     async def _read_newest_snapshot(self, archive: SnapshotArchive) -> bool:
         self._newest = await archive.latest(self._source.cluster_id())
+        if self._reversion is not None:
+            self._reversion.check(self._newest)
         await self._register_cluster_name(archive)
         return True
 
@@ -241,6 +251,8 @@ class SnapshotWriter:
         return self._newest is None or self._newest.chain != self._source.state_fingerprint()
 
     async def _store(self, archive: SnapshotArchive) -> StoredSnapshot:
+        if self._reversion is not None:
+            self._reversion.check(await archive.latest(self._source.cluster_id()))
         started_s = self._clock.monotonic()
         self._captures += 1
         number = self._captures
@@ -278,6 +290,6 @@ class SnapshotWriter:
     async def _prune(self, archive: SnapshotArchive) -> None:
         """Prune the archive; a failure raises the alarm, but the snapshot counts as stored."""
         try:
-            await archive.prune(*self._keep)
+            await archive.prune(*self._keep, self._source.cluster_id())
         except ArchiveError as error:
             self._alarm.record_failure(error)

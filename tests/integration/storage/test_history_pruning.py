@@ -3,8 +3,12 @@
 import pytest
 
 from gorilla.service.history.records import HistoryQuery, Retention, WriterTerm
+from gorilla.service.snapshots.writer import SnapshotWriter
 from gorilla.storage import migrating
 from gorilla.storage._history_counts import RowCount
+from gorilla.storage.snapshots import PostgresSnapshots
+from tests.support.docs.pages import blocks_of
+from tests.support.service.archive import ManualClock, NodeState
 from tests.support.storage.counting_history import CountingHistory
 from tests.support.storage.postgres import connect, execute
 
@@ -286,3 +290,63 @@ async def test_predecessor_retains_the_election_that_shows_who_led_at_the_oldest
     await history.prune(WRITER, Retention(days=7, rows=1_000), 100)
 
     assert execute(database, "SELECT id FROM history_audit") == [(10,)]
+
+
+async def store_two_snapshots(database, cluster, keep_count=100):
+    archive, node = PostgresSnapshots(database), NodeState()
+    node.cluster = cluster
+    writer = SnapshotWriter(archive, node, ManualClock(), keep_count=keep_count)
+    await writer.take()
+    await writer.take()
+    await archive.close()
+
+
+async def add_silent_cluster(database, cluster, name):
+    add_cluster(database, cluster, silent="2 days", name=name)
+    add_old_and_recent_rows(database, cluster)
+    await store_two_snapshots(database, cluster)
+    execute(database, "UPDATE snapshots SET stored_at = now() - interval '2 days'")
+
+
+@pytest.mark.parametrize(
+    ("own_name", "other_name", "left"),
+    [
+        ("staging", "staging", (0, 0, 0, 0, 1)),
+        ("staging", "production", (2,) * 5),
+        ("staging", None, (2,) * 5),
+        (None, "production", (2,) * 5),
+        (None, None, (2,) * 5),
+    ],
+)
+async def test_silent_cluster_is_pruned_only_by_a_cluster_of_its_name(
+    history, database, own_name, other_name, left
+):
+    await add_silent_cluster(database, "other", other_name)
+    add_cluster(database, "mine", name=own_name)
+
+    await history.prune(WRITER, Retention(days=1, rows=1_000), 100)
+    await store_two_snapshots(database, "mine", keep_count=1)
+
+    assert count_rows(database, "other", (*TABLES, "snapshots")) == left
+    assert count_rows(database, "mine", ["snapshots"]) == (1,)
+
+
+async def test_audit_records_of_an_unknown_cluster_are_not_pruned(history, database):
+    add_cluster(database, "mine")
+    add_old_and_recent_rows(database, "without a cursor")
+
+    await history.prune(WRITER, Retention(days=1, rows=1_000), 100)
+
+    assert count_rows(database, "without a cursor", ["history_audit"]) == (2,)
+
+
+async def test_statements_of_the_manual_remove_only_the_retired_cluster(database):
+    for name in ("staging", "production"):
+        await add_silent_cluster(database, f"id of {name}", name)
+    [removal] = (one for one in blocks_of("operations/history", "sql") if "retired" in one.code)
+
+    execute(database, removal.code)
+
+    tables = (*TABLES, "snapshots", "history_cursors")
+    assert count_rows(database, "id of staging", tables) == (0,) * 6
+    assert count_rows(database, "id of production", tables) == (2, 2, 2, 2, 2, 1)

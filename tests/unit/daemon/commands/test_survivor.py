@@ -11,7 +11,8 @@ from gorilla.daemon.failures import CommandError
 from gorilla.domain import codec
 from gorilla.domain.commands import Acquire, Batch, EntryStamp
 from gorilla.domain.table import LockTable
-from gorilla.service.snapshots.restore import all_leases
+from gorilla.domain.versions import ClusterVersionError
+from gorilla.service.snapshots.restore import all_leases, plan_restore
 from tests.support.consensus.journals import NODE, files_of, open_journal
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.consensus.snapshot_files import meta_of, name_of
@@ -77,3 +78,51 @@ def test_survivor_without_any_state_is_refused(tmp_path):
 
     with pytest.raises(CommandError, match="had not received any state"):
         read_surviving_member_state(tmp_path)
+
+
+def plant_failure(monkeypatch, index: int, error: Exception) -> None:
+    """Make an entry raise after it has changed the table."""
+    apply = LockTable.apply
+
+    def apply_and_fail(table, applied):
+        apply(table, applied)
+        if applied.stamp.now_ms == index:
+            raise error
+
+    monkeypatch.setattr(LockTable, "apply", apply_and_fail)
+
+
+@pytest.mark.parametrize("snapshot", [0, 4])
+async def test_failing_entry_and_all_later_ones_are_left_out_only_on_request(
+    tmp_path, monkeypatch, snapshot
+):
+    write_member(tmp_path, last=7, snapshot=snapshot)
+    plant_failure(monkeypatch, 5, KeyError(17))
+
+    with pytest.raises(CommandError, match=r"entry 5 .* 3 entries, add --stop-at-failing-entry"):
+        read_surviving_member_state(tmp_path)
+    found = read_surviving_member_state(tmp_path, stop_at_failing_entry=True)
+
+    assert [lease.lock for lease in all_leases(found.table)] == ["lock-2", "lock-3", "lock-4"]
+    plan = await plan_restore(None, found, max_timeout_ms=600_000, wall_ms=2_000)
+    assert "Entry 5 can't be applied, so the restore LOSES 3 entries" in plan.findings[0]
+    assert plan.proposal_s is None
+    assert plan.hold_off(None).ms >= 600_000
+
+
+@pytest.mark.parametrize(
+    ("error", "raised"),
+    [
+        (codec.MalformedEntryError("damaged"), CommandError),
+        (ClusterVersionError("too new"), CommandError),
+        (MemoryError(), MemoryError),
+    ],
+)
+def test_entry_that_another_release_or_machine_could_apply_is_never_left_out(
+    tmp_path, monkeypatch, error, raised
+):
+    write_member(tmp_path, last=7)
+    plant_failure(monkeypatch, 5, error)
+
+    with pytest.raises(raised):
+        read_surviving_member_state(tmp_path, stop_at_failing_entry=True)

@@ -204,7 +204,7 @@ async def test_a_failure_to_store_a_snapshot_is_counted_once(writer, archive):
 
 
 async def test_failing_prune_raises_the_alarm_but_the_snapshot_is_stored(writer, archive):
-    async def failing_prune(keep_count, keep_days):
+    async def failing_prune(keep_count, keep_days, cluster_id):
         raise StorageUnavailableError("no right to delete")
 
     archive.prune = failing_prune
