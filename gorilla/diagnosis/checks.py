@@ -51,6 +51,13 @@ _LAGGING_REMEDY: Final = (
     "has caught up."
 )
 
+_REVERSION_REMEDY: Final = (
+    "Stop the node, move its data directory aside, and run gorillad restore --snapshot {snapshot} "
+    "to get those changes back. To dismiss this finding and keep the present state, restore with "
+    "--from and that directory instead. Either way, no lock is granted during a hold-off, by "
+    "default of 24 hours (docs/operations/backup-and-restore.md#when-a-single-node-is-reverted)."
+)
+
 OPEN_FILES_FRACTION_MAX: Final = 0.8
 """Fraction of its open-file limit that a process may use without a warning."""
 
@@ -341,7 +348,10 @@ def check_cluster_view(view: ClusterBody) -> Iterator[Finding]:
         yield bad_finding(CheckCategory.HOLD_OFF, view.name, view.hold_off.sentence, remedy)
     yield from _check_versions(view)
     yield from _check_disk_losses(view)
-    if view.cluster_id:  # a node outside a cluster stores nothing
+    if reversion := problems.describe_reversion(view):
+        remedy = _REVERSION_REMEDY.format(snapshot=view.snapshots.later_snapshot)
+        yield bad_finding(CheckCategory.DISK, view.node, f"{reversion}.", remedy)
+    elif view.cluster_id:  # a node outside a cluster stores nothing
         yield from _check_database(view)
 
 

@@ -155,6 +155,15 @@ def describe_lag(member: MemberBody) -> str:
     return f"is {member.lag} entries behind" if (member.lag or 0) > LAG_ENTRIES_MAX else ""
 
 
+def describe_reversion(view: ClusterBody) -> str:
+    if (later := view.snapshots.later_snapshot) is UNSET:
+        return ""
+    return (
+        f"{view.node} has lost changes that snapshot {later} has, as after a return to an old disk "
+        "image. Fencing tokens may repeat, a lock may have two holders, and no snapshots are stored"
+    )
+
+
 def describe_snapshot_failure(view: ClusterBody) -> str:
     since = view.snapshots.failing_since
     return f"Snapshots have failed since {since} UTC; locks still work" if since else ""
@@ -236,11 +245,8 @@ def iter_alarm_messages(
     for member in view.members:
         if member.disk_losses and not member.relearning:
             yield f"The disk of {member.name} {LOST_DATA_TEXT}: run gorilla doctor."
-    yield from (
-        f"{text}."
-        for text in (describe_snapshot_failure(view), describe_history_failure(view))
-        if text
-    )
+    snapshot_problem = describe_reversion(view) or describe_snapshot_failure(view)
+    yield from (f"{text}." for text in (snapshot_problem, describe_history_failure(view)) if text)
     by_node = {other.node: other for other in other_views if other.node != view.node}
     for each in (view, *(by_node[node] for node in sorted(by_node))):
         yield from _iter_node_local_alarms(each)

@@ -5,6 +5,7 @@ from datetime import datetime
 from typing import Final, Literal
 
 import msgspec
+from msgspec import UNSET
 
 from gorilla.service.errors import StartingError
 from gorilla.service.history.writer import HistoryHealth
@@ -316,6 +317,7 @@ def _snapshots_body(health: SnapshotHealth) -> SnapshotHealthBody:
         stored_at_ms=None if stored_at is None else datetime_to_ms(stored_at),
         failing_since=None if failing is None else datetime_to_timestamp(failing),
         failing_since_ms=None if failing is None else datetime_to_ms(failing),
+        later_snapshot=UNSET if health.later_snapshot is None else health.later_snapshot,
     )
 
 

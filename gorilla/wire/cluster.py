@@ -78,6 +78,9 @@ class SnapshotHealthBody(WireBody, frozen=True, kw_only=True):
     """When storing snapshots began to fail; null if storing works. A failure needs an operator's
     attention."""
     failing_since_ms: Milliseconds | UnsetType | None = UNSET
+    later_snapshot: int | UnsetType = UNSET
+    """The id of a snapshot with changes that this node has lost. Present only if the machine of a
+    sole member was reverted to an old image; the node then stores no more snapshots."""
 
 
 class HistoryHealthBody(WireBody, frozen=True, kw_only=True):

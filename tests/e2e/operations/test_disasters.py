@@ -5,6 +5,7 @@ The nodes require TLS and tokens. Only this is substituted: each machine's /etc/
 the test's own, so runuser and the owner of a directory are left out.
 """
 
+import contextlib
 import json
 import os
 import pty
@@ -23,6 +24,7 @@ from tests.support.needs import lacks
 from tests.support.security.certificates import Certificates
 from tests.support.selection import long
 from tests.support.storage.postgres import execute
+from tests.support.tree import ROOT
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
@@ -48,10 +50,10 @@ def commands_under(heading: str) -> list[list[tuple[str, str]]]:
 
 
 class OperatedNodes(Nodes):
-    """Three nodes with their own /etc and /var, and an operator's shell."""
+    """Nodes with their own /etc and /var, and an operator's shell."""
 
-    def __init__(self, directory: Path, database: str | None) -> None:
-        super().__init__(directory, **QUICK_ELECTIONS)
+    def __init__(self, directory: Path, database: str | None, count: int = 3) -> None:
+        super().__init__(directory, count, **QUICK_ELECTIONS)
         members = self.environment.pop("GORILLA_MEMBERS")
         del self.environment["GORILLA_NODE_DATA_DIR"]
         authority = Certificates(directory / "tls")
@@ -72,6 +74,7 @@ class OperatedNodes(Nodes):
                 + (f"GORILLA_DATABASE_URL='{database}'\n" if database else "")
             )
         self.database = database
+        self.program = f"{BIN}/gorillad"
         self.operator = self.environment | {
             "PATH": f"{BIN}:{os.environ['PATH']}",
             "XDG_CONFIG_HOME": str(directory),
@@ -97,7 +100,7 @@ class OperatedNodes(Nodes):
         """Run a line at a terminal. A restore gets a typo and then Enter as the hold-off."""
         ours, theirs = pty.openpty()
         try:
-            os.write(ours, b"soon\n\nyes\n" if "gorillad restore" in line else b"yes\n")
+            os.write(ours, b"soon\n\nyes\n" if " restore " in line else b"yes\n")
             return subprocess.run(
                 ["/bin/sh", "-c", line],
                 cwd=self.directory,
@@ -145,6 +148,7 @@ class OperatedNodes(Nodes):
         for theirs, ours in {
             "runuser -u gorilla -- ": "",
             " -o gorilla -g gorilla": "",
+            "/srv/gorilla/bin/gorillad": self.program,
             "/srv/gorilla/bin": BIN,
             "/etc/gorilla": str(self.directory / name / "etc"),
             "/var/lib/gorilla": str(self.data(name).parent),
@@ -327,3 +331,74 @@ def test_restoring_an_old_database_dump_twice_never_repeats_a_fencing_token(site
     assert re.search(r"known up to \S+ UTC, .*? ago\. .*? revoked or rotated are valid again", said)
     site.do(PAYROLL)
     assert site.lines_of("paid") == 1
+
+
+@pytest.mark.parametrize("is_dismissed", [False, long(True)])  # another test restores --from
+def test_documented_recovery_of_a_reverted_single_node_works(tmp_path, database, is_dismissed):
+    with contextlib.closing(OperatedNodes(tmp_path, database, count=1)) as site:
+        site.found()
+        site.stop()
+        shutil.copytree(site.data("n1"), tmp_path / "image")
+        site.start()
+        site.wait_until_up()
+        before = site.fencing_token()
+        site.do("gorilla token create forgotten --may lock")
+        site.do("gorilla snapshot create")
+        [(newest,)] = execute(database, "SELECT max(id) FROM snapshots")
+        site.lose("n1")
+        shutil.copytree(tmp_path / "image", site.data("n1"))
+
+        site.start()
+        site.wait_until_up()
+        assert site.fencing_token() == before
+        site.do("gorilla token create present --may lock")
+        site.kill("n1")
+        site.start()
+        site.wait_until_up()
+
+        assert "has lost changes" in site.shell("gorilla snapshot create").stdout
+        assert execute(database, "SELECT max(id) FROM snapshots") == [(newest,)]
+        doctor = site.shell("gorilla doctor --seconds 1 -o json")
+        assert doctor.returncode == 3
+        assert f"gorillad restore --snapshot {newest} " in doctor.stdout
+        assert "It is being written" not in doctor.stdout  # the history misses holds
+        assert "n1 has lost changes" in site.shell("gorilla cluster status").stdout
+
+        stop, restore, dismiss = commands_under("When a single node is reverted")
+        restore = [(place, line.replace("42", str(newest))) for place, line in restore]
+        site.follow(stop, dismiss if is_dismissed else restore)
+
+        site.end_hold_off()
+        after, tokens = site.fencing_token(), site.do("gorilla token list")
+        assert after > before
+        assert ("present" in tokens, "forgotten" in tokens) == (is_dismissed, not is_dismissed)
+        site.until_stored(f"SELECT 1 FROM history_holds WHERE fencing_token = {after}")
+        site.do("gorilla snapshot create")
+
+
+def test_documented_recovery_from_an_entry_that_raises_works(tmp_path):
+    with contextlib.closing(OperatedNodes(tmp_path, None)) as site:
+        site.module = "tests.support.cluster.failing_entry"
+        site.program = f"PYTHONPATH={ROOT} {sys.executable} -m {site.module}"
+        site.found()
+        site.do(PAYROLL)
+
+        def has_stopped_n1() -> bool:
+            site.start("n2", "n3")  # as systemd would; n1 needs a majority to learn of the commit
+            site.shell("gorilla run poison --deadline 2 -- true")
+            return not site.is_running("n1")
+
+        until(has_stopped_n1, "the entry stops n1", 120)
+        assert site.processes["n1"].wait() == 70
+        assert "KeyError: 17" in site.log("n1")
+        last_line = site.log("n1").splitlines()[-1]
+        entry = re.search(r"entry (\d+) can't be applied.* --stop-at-failing-entry", last_line)[1]
+
+        said = site.follow(*commands_under("When an entry stops every node"))
+
+        assert f"Entry {entry} can't be applied, so the restore LOSES" in said
+        assert "The same request would stop the new cluster" in said
+        assert "Restored 0 locks" in said
+        site.end_hold_off()
+        site.do(PAYROLL)
+        assert site.lines_of("paid") == 1

@@ -114,7 +114,7 @@ async def test_failing_entry_and_all_later_ones_are_left_out_only_on_request(
     ("error", "raised"),
     [
         (codec.MalformedEntryError("damaged"), CommandError),
-        (ClusterVersionError("too new"), CommandError),
+        (ClusterVersionError(99, 7), CommandError),
         (MemoryError(), MemoryError),
     ],
 )
