@@ -1,7 +1,6 @@
 """Builds a node's services from its configuration; consensus may not have started yet."""
 
 import asyncio
-import contextlib
 import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
@@ -20,7 +19,7 @@ from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.audit.incidents import IncidentDetector
 from gorilla.service.audit.records import AuditStore
 from gorilla.service.cluster import ClusterService
-from gorilla.service.errors import NotServedError
+from gorilla.service.errors import NotServedError, StartingError
 from gorilla.service.events import EventLog, EventService, MembershipRecorder
 from gorilla.service.history.queries import (
     HISTORY_DISABLED_MESSAGE,
@@ -239,10 +238,12 @@ class SnapshotOperationsAdapter:
 
     async def take(self) -> StoredSnapshot:
         """Store the current state and return the new snapshot."""
-        with contextlib.suppress(NotServedError):
-            # A read barrier includes all acknowledged writes. Without a leader, use the local
-            # state.
-            await self._reads.wait_for_linearizable_read()
+        try:
+            await self._reads.wait_for_linearizable_read()  # includes all acknowledged writes
+        except StartingError:
+            raise  # the journal is not read yet, so a revert would go unnoticed
+        except NotServedError:
+            pass  # without a leader, use the local state
         return await self._writer.take()
 
 

@@ -278,9 +278,10 @@ class LockReplica:
         """
         assert index > self.applied_index
         entry = codec.decode_entry(payload)
-        raises = bool(entry.raises_to) and entry.raises_to > self.table.cluster_version
+        raises = False
         if entry.raises_to:
             require_support(entry.raises_to, self.supported)
+            raises = entry.raises_to > self.table.cluster_version
         try:
             applied = self.table.apply(entry)
             self._record_applied(index)

@@ -337,3 +337,15 @@ async def test_on_demand_snapshot_is_taken_after_a_read_barrier_even_if_the_barr
     await SnapshotOperationsAdapter(None, writer, reads).take()
 
     assert done == ["confirmed", "taken"]
+
+
+async def test_node_that_still_reads_its_journal_stores_no_snapshot(writer, archive):
+    async def refuse():
+        raise StartingError("this node is starting")
+
+    reads = SimpleNamespace(wait_for_linearizable_read=refuse)
+
+    with pytest.raises(StartingError):
+        await SnapshotOperationsAdapter(None, writer, reads).take()
+
+    assert not archive.kept
