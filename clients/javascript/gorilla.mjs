@@ -24,6 +24,8 @@ const REPLACED_MAX = 8; // how often late copies of its own requests may end a w
 const ABANDONED_MS = 60_000; // how long a request that got no response may still lead to a grant
 const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
 const UNDOS_MAX = 8; // of those, how many one refusal looks into
+const UNDOS_IN_FLIGHT_MAX = 16; // of one client, apart from those that a call waits for
+const UNDOS_QUEUED_MAX = 4_096;
 const UNDO_WAIT_MS = 3_000; // how long it waits for their undos; less than a place in the queue stays
 const UNDO_STALL_MS = 1_000; // an undo that takes longer is started again by the next call that needs it
 const UNDO_PAUSE_MS = 500; // between background undos that fail; after one that succeeds, the pause grows
@@ -267,6 +269,41 @@ async function tryInBackground(endpoints, action) {
   while (round.isRunning ? round.began.ago > ROUND_OPEN_MS : round.isConnecting) await idle(UNDO_PAUSE_MS);
   if (!round.isRunning) round = new Round();
   return await round.run(endpoints, action);
+}
+
+/**
+ * Runs a few undos at a time, because each needs a connection. Only a response starts the next undo:
+ * in an outage, working through the queue would keep the process from exiting.
+ */
+class UndoQueue {
+  #queued = [];
+  #inFlight = new Set(); // when each undo began
+
+  /** `undo` resolves to whether the cluster has responded. So does this, and to false if `undo` is not run. */
+  run(undo) {
+    return new Promise((settle) => {
+      if (this.#queued.length < UNDOS_QUEUED_MAX) this.#queued.push({ undo, settle });
+      else settle(false);
+      this.#fill();
+    });
+  }
+
+  #fill() {
+    for (const began of this.#inFlight) {
+      if (began.ago > UNDO_STALL_MS + DEADLINE_MS) this.#inFlight.delete(began); // the runtime has dropped it
+    }
+    while (this.#queued.length && this.#inFlight.size < UNDOS_IN_FLIGHT_MAX) this.#start(this.#queued.shift());
+  }
+
+  async #start({ undo, settle }) {
+    const began = new Moment();
+    this.#inFlight.add(began);
+    const hasResponse = await undo();
+    this.#inFlight.delete(began);
+    if (hasResponse) this.#fill();
+    else if (!this.#inFlight.size) for (const skipped of this.#queued.splice(0)) skipped.settle(false);
+    settle(hasResponse);
+  }
 }
 
 /** Return a function that gives the milliseconds that are left of `ms`, but always enough for an attempt. */
@@ -796,10 +833,11 @@ function copyableAgentOptions() {
 /** The host names of all clients, by origin. */
 const hostNames = new Map();
 
-/** The host name of an endpoint, and the address of the latest connection that Node.js has made to it. */
+/** The host name of an endpoint, and its last addresses. */
 class HostName {
   #name;
-  #address;
+  #addresses = []; // that of the latest connection, or those that a lookup has returned since
+  #lookedUp; // when the latest lookup succeeded
   #isInDoubt = false; // an attempt got no response, and no lookup has succeeded since
   #lookup; // the only one in flight: when it `began`, and the promise `isUnanswered`
 
@@ -818,44 +856,59 @@ class HostName {
 
   static noteConnection({ connectParams, socket }) {
     const hostName = hostNames.get(originOf(connectParams));
-    if (hostName) hostName.#address = socket?.remoteAddress;
+    // Soon after a lookup, a connection may still go to an address that the lookup has replaced.
+    const hasFreshLookup = hostName?.#lookedUp?.ago < CONNECT_MS_MAX;
+    if (!hostName || (hasFreshLookup && !hostName.#addresses.includes(socket?.remoteAddress))) return;
+    hostName.#addresses = [socket?.remoteAddress].filter(isString);
   }
 
   noteFailure(cause) {
     this.#isInDoubt = true;
-    if (cause?.code === "ENOTFOUND") this.#address = undefined;
+    if (cause?.code === "ENOTFOUND") this.#addresses = [];
   }
 
   get mayNeedLastAddress() {
-    return this.#isInDoubt && this.#address !== undefined;
+    return this.#isInDoubt && this.#addresses.length > 0;
   }
 
   /**
    * If a lookup fails temporarily, or takes longer than `ms`, return a dispatcher for one request to
-   * the last address. It pools nothing, because another cluster may have that address now.
+   * the last addresses. It pools nothing, because another cluster may have those addresses now.
    */
   async fallbackDispatcher(ms, signal) {
     const options = copyableAgentOptions();
     if (!options) return undefined;
-    this.#lookup ??= { began: new Moment(), isUnanswered: this.#lookUp(options.connect?.lookup) };
+    this.#lookup ??= { began: new Moment(), isUnanswered: this.#lookUp(options.connect ?? {}) };
     const { began, isUnanswered } = this.#lookup;
     const isInTime = await waitAtMost(ms - began.ago, isUnanswered, signal);
     if ((isInTime && !(await isUnanswered)) || !this.mayNeedLastAddress) return undefined;
-    const [address, family] = [this.#address, this.#address.includes(":") ? 6 : 4];
+    const known = this.#addresses.map((address) => ({ address, family: address.includes(":") ? 6 : 4 }));
     const lookup = (_name, { all }, respond) =>
-      queueMicrotask(() => (all ? respond(null, [{ address, family }]) : respond(null, address, family)));
+      queueMicrotask(() => (all ? respond(null, known) : respond(null, known[0].address, known[0].family)));
     return new (globalDispatcher().constructor)({ ...options, pipelining: 0, connect: { ...options.connect, lookup } });
   }
 
   /** Resolve to whether the resolver has failed temporarily. */
-  async #lookUp(ownLookup) {
-    const error = await nodeModule("node:dns")
-      .then((dns) => new Promise((resolve) => (ownLookup ?? dns.lookup)(this.#name, { all: true }, resolve)))
-      .catch((thrown) => thrown);
+  async #lookUp({ lookup, family }) {
+    const query = (dns) =>
+      new Promise((resolve) => (lookup ?? dns.lookup)(this.#name, { all: true, family }, (...all) => resolve(all)));
+    const [error, found] = await nodeModule("node:dns")
+      .then(query)
+      .catch((thrown) => [thrown]);
     this.#lookup = undefined;
     if (error) this.noteFailure(error);
-    else this.#isInDoubt = false;
+    else this.#noteLookup(found);
     return TEMPORARY_LOOKUP_FAILURE.test(error?.code);
+  }
+
+  /** A result that is too late for its own request serves the next, because the name may have moved. */
+  #noteLookup(found) {
+    // A program's own lookup may ignore the option `all`.
+    const addresses = [found].flat().map((one) => one?.address ?? one);
+    const stillListed = this.#addresses.filter((address) => addresses.includes(address));
+    this.#addresses = [...new Set([...stillListed, ...addresses.filter(isString)])];
+    this.#lookedUp = new Moment();
+    this.#isInDoubt = false;
   }
 }
 
@@ -1273,6 +1326,8 @@ class Acquisition {
   isReleased = false;
   /** The fencing token of the lock that the caller received. No work has begun under any other. */
   deliveredToken;
+  /** It has joined a hold that another Lock of its client works under. */
+  isShared = false;
   #hasWarned = false;
 
   /** @param {"one" | "group" | "any"} kind */
@@ -1311,6 +1366,14 @@ class Acquisition {
   /** A batch takes only single locks. It doesn't hang up for an aborted call, so that call needs an undo. */
   get fitsBatch() {
     return this.kind === "one" && this.isPrivate;
+  }
+
+  /**
+   * The most of a lease that sets the pace of extensions. A hold that was taken over may last far longer, and only an
+   * extension reveals its loss. A shared hold is not extended early, which would end the other Lock.
+   */
+  get watchedMs() {
+    return this.isShared ? Infinity : 1000 * this.timeout;
   }
 
   /** Whether the cluster may hold the lock for it, now or later. */
@@ -1472,6 +1535,7 @@ export class Gorilla {
   #hasWarnedOfOutage = false;
   #waits = 0; // requests in flight that queue for a lock
   #abandoned = new Set(); // acquisitions that may have a grant which nobody uses
+  #undos = new UndoQueue();
   #liveLocks = new Set(); // those that are not lost, and whose release has not begun
   #starts = new Map(); // by job: the acquisitions with skipOverdue that have no result yet, in order of their calls
   #reusable = new ReusableLeases();
@@ -1685,6 +1749,7 @@ export class Gorilla {
       return undefined;
     }
     acquisition.warnOfReuse(granted.body);
+    acquisition.isShared = isShared;
     const lock = await this.#lockOf(acquisition, granted, secured);
     if (!acquisition.isPrivate && !isShared) this.#reusable.noteUse(leases, lock);
     return lock;
@@ -1793,7 +1858,7 @@ export class Gorilla {
       return;
     }
     this.#abandon(acquisition);
-    if (isPrivate || hasPlace) this.#undo(acquisition);
+    if (isPrivate || hasPlace) this.#undos.run(() => this.#undo(acquisition));
     if (acquisition.batchEnded) this.#undoAfterBatch(acquisition);
   }
 
@@ -1837,17 +1902,18 @@ export class Gorilla {
   async #undoAfterBatch(acquisition) {
     await acquisition.batchEnded;
     await waitAtMost(UNDO_STALL_MS, acquisition.undoing?.done); // that one may have looked too early
-    await this.#undo(acquisition);
+    await this.#undos.run(() => this.#undo(acquisition));
   }
 
   /** Undo until the cluster responds, and then after longer pauses, because a request may arrive late. */
   async #undoInBackground(acquisition) {
     const isDue = () => this.#abandoned.has(acquisition) && acquisition.mayOutlast && !acquisition.isReleased;
+    const undoIfDue = () => !isDue() || this.#undo(acquisition);
     acquisition.isUndoneInBackground = true;
     for (let ms = UNDO_PAUSE_MS; isDue(); ) {
       await idle(ms);
       if (!isDue()) break;
-      const hasResponse = await tryInBackground(this.#endpoints, () => isDue() && this.#undo(acquisition));
+      const hasResponse = await tryInBackground(this.#endpoints, () => this.#undos.run(undoIfDue));
       ms = hasResponse ? Math.min(UNDO_PAUSE_MS_MAX, 2 * ms) : UNDO_PAUSE_MS;
     }
     acquisition.isUndoneInBackground = false;
@@ -2519,7 +2585,8 @@ export class Lock {
   /** Extend after a third of the time; two more chances remain. */
   async #keepAlive() {
     for (;;) {
-      await this.#pause(Math.max(EXTENSION_GAP_MS, this.#leaseMs / 3 - this.#sent.ago));
+      const intervalMs = Math.min(this.#leaseMs, this.#acquisition.watchedMs) / 3;
+      await this.#pause(Math.max(EXTENSION_GAP_MS, intervalMs - this.#sent.ago));
       if (this.remaining() === 0) return;
       this.#extending = this.#extendInBackground();
       await this.#extending;

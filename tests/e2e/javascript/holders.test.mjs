@@ -226,6 +226,28 @@ test("another client takes a hold over, with its fencing token and checkpoint", 
   assert.equal(await second.release(), true);
 });
 
+test("a hold that was taken over keeps its longer lease, and is watched at its own timeout's pace", LIMIT, async () => {
+  const resource = fresh("task");
+  await gorilla.ask("POST", pathOf(resource), { body: () => ({ owner: WORKER.owner, timeout: 3_600 }) });
+  const takeOver = () => new Gorilla(node).acquire(resource, { ...WORKER, timeout: 1 });
+  const [first, second] = [await takeOver(), await takeOver()];
+
+  await assert.rejects(first.lost, LockLost);
+  await sleep(1_000);
+  assert(second.remaining() > 3_000);
+  await force(resource);
+  await assert.rejects(second.lost, LockLost);
+});
+
+test("a call with a short timeout does not end the longer hold that it shares in its client", async () => {
+  const resource = fresh("nested");
+  const outer = await gorilla.acquire(resource, WORKER);
+  const inner = await gorilla.acquire(resource, { ...WORKER, timeout: 1 });
+  await sleep(700);
+
+  assert.deepEqual([await outer.release(), await inner.release()], [true, false]);
+});
+
 test("a client that works under an outdated token replaces the present one too", async (t) => {
   const resource = fresh("outdated");
   const first = await gorilla.acquire(resource, WORKER);

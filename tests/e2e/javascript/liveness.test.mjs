@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import dns from "node:dns";
-import { once } from "node:events";
+import { once, setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import net from "node:net";
 import { test } from "node:test";
@@ -52,17 +52,17 @@ function hurryBackground(t) {
   return skipped;
 }
 
-/** Replace the system's resolver. Names have the address 127.0.0.1, unless `failure` is a code or "silence". */
+/** Replace the system's resolver. Names have its `address`, unless `failure` is a code or "silence". */
 function stubResolver(t) {
-  const resolver = { failure: undefined, lookups: 0 };
+  const resolver = { failure: undefined, lookups: 0, address: "127.0.0.1", delayMs: 0 };
   t.mock.method(dns, "lookup", (_name, options, ...rest) => {
     const respond = rest[0] ?? options;
-    const { failure } = resolver;
+    const { failure, address, delayMs } = resolver;
     resolver.lookups++;
     if (failure === "silence") return;
     const error = failure && Object.assign(new Error(failure), { code: failure, syscall: "getaddrinfo" });
-    const found = options.all ? [[{ address: "127.0.0.1", family: 4 }]] : ["127.0.0.1", 4];
-    setImmediate(() => (error ? respond(error) : respond(null, ...found)));
+    const found = options.all ? [[{ address, family: 4 }]] : [address, 4];
+    setTimeout(() => (error ? respond(error) : respond(null, ...found)), delayMs);
   });
   return resolver;
 }
@@ -160,6 +160,23 @@ test("in a DNS outage, the last address extends and releases locks, and does not
     assert.deepEqual(await Promise.all(locks.map((lock) => lock.release())), [true, true]);
     assert(proxy.requests.every(({ method, url }) => /PUT|DELETE/.test(method) && !url.includes("checkpoint")));
   }
+});
+
+test("with slow lookups, a release follows a name that has moved from an address that hangs", LIMIT, async (t) => {
+  const door = await namedDoor(t, node);
+  const moved = net.createServer(door.server.listeners("connection")[0]);
+  await once(moved.listen(door.server.address().port, "127.0.0.2"), "listening");
+  t.after(() => moved.close());
+  const resolver = stubResolver(t);
+  const client = clientWith(door.url, { GORILLA_ATTEMPT: "1500ms", GORILLA_DEADLINE: "40s" });
+  const lock = await client.acquire(fresh("moved"), LONG);
+  door.server.removeAllListeners("connection").on("connection", (socket) => {
+    socket.resume().on("error", () => undefined);
+    Object.assign(resolver, { address: "127.0.0.2", delayMs: 700 });
+  });
+  await door.disconnect();
+
+  await lock.finish();
 });
 
 test("a name that no longer exists has no last address", LIMIT, async (t) => {
@@ -277,6 +294,31 @@ test("an undo doesn't probe a later lock of its client that has the same owner",
   assert.equal(await lock.release(), true);
 });
 
+test("after many aborted calls in a stall, few undos are in flight, and all grants are released", LIMIT, async (t) => {
+  const [proxy, stop] = [await proxied(t), new AbortController()];
+  const [client, resources] = [new Gorilla(proxy.url), Array.from({ length: 40 }, () => fresh("stall"))];
+  const counts = { grants: 0, reads: 0, mostReads: 0 };
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, "fetch", (url, options) => {
+    if (options.method !== "GET" || !url.startsWith(proxy.url)) return fetch(url, options);
+    counts.mostReads = Math.max(counts.mostReads, ++counts.reads);
+    return fetch(url, options).finally(() => counts.reads--);
+  });
+  setMaxListeners(0, stop.signal);
+  proxy.loses = () => ++counts.grants && "hold";
+  const calls = resources.map((resource) => client.acquire(resource, { ...LONG, wait: 60, signal: stop.signal }));
+  await until(t, () => counts.grants >= resources.length);
+  Object.assign(proxy, { delays: () => sleep(2_000), answers: () => REJECTION });
+
+  stop.abort();
+  await Promise.all(calls.map((call) => assert.rejects(call)));
+  await until(t, () => countOf(proxy, "GET") > 16);
+  Object.assign(proxy, { delays: () => undefined, answers: () => false, loses: () => false });
+
+  for (const resource of resources) await until(t, async () => !(await isHeld(resource)));
+  assert.equal(counts.mostReads, 16);
+});
+
 /** Run a module in a process of its own, and return what it prints. */
 async function runProgram(t, source, variables) {
   const options = { cwd: new URL(".", import.meta.url), env: { ...process.env, ...variables }, signal: t.signal };
@@ -311,7 +353,8 @@ test("a program exits although the connections of its undo hang in their TLS han
     `
     import { Gorilla } from "gorilla-lock";
     const client = new Gorilla("https://127.0.0.1:${silent.address().port}");
-    await client.acquire("a", { timeout: 600, signal: AbortSignal.timeout(1_000) }).catch(() => console.log("done"));`,
+    const acquire = (_, at) => client.acquire("a" + at, { timeout: 600, signal: AbortSignal.timeout(1_000) });
+    await Promise.any(Array.from({ length: 200 }, acquire)).catch(() => console.log("done"));`,
   );
 
   assert.equal(printed, "done\n");
