@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -58,10 +59,23 @@ func (h *host) setAddresses(found []netip.Addr) []netip.Addr {
 	return found
 }
 
-func (h *host) lastAddress() netip.Addr {
+// lastAddresses returns the result of the latest lookup, even if that came too late for its own
+// request. The address that worked last comes first, and those that failed come at the end.
+func (h *host) lastAddresses() []netip.Addr {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.last
+	if !h.last.IsValid() {
+		return nil
+	}
+	rank := func(address netip.Addr) int {
+		if address == h.last && !slices.Contains(h.failed, address) {
+			return math.MinInt
+		}
+		return slices.Index(h.failed, address)
+	}
+	return slices.SortedStableFunc(slices.Values(h.addresses), func(first, second netip.Addr) int {
+		return cmp.Compare(rank(first), rank(second))
+	})
 }
 
 // A route is one address of a host.
@@ -119,20 +133,14 @@ func (b *addressBook) dial(ctx context.Context, network, nameAndPort string) (ne
 	if err != nil {
 		return nil, err
 	}
-	conn, err := b.connectToFirst(ctx, network, h, addresses, port)
-	if err != nil {
-		return nil, err
-	}
-	// A TLS handshake may hang before the request gets the connection.
-	trace.route.CompareAndSwap(nil, conn.route)
-	return conn, nil
+	return b.connectToFirst(ctx, network, h, addresses, port)
 }
 
 // lookUp diverts the request to the last address if the lookup is slow or gets no result. A slow
 // lookup goes on, so that a later request gets its connection.
 func (b *addressBook) lookUp(ctx context.Context, h *host, name string, trace *connectionTrace) ([]netip.Addr, error) {
 	divert := func() {
-		if trace.divert != nil && h.lastAddress().IsValid() {
+		if trace.divert != nil && len(h.lastAddresses()) > 0 {
 			trace.divert()
 		}
 	}
@@ -155,7 +163,7 @@ func (b *addressBook) lookUp(ctx context.Context, h *host, name string, trace *c
 
 // connectToFirst returns the first connection that succeeds. It starts with the next address
 // whenever one fails or is slow.
-func (b *addressBook) connectToFirst(ctx context.Context, network string, h *host, addresses []netip.Addr, port string) (*routedConn, error) {
+func (b *addressBook) connectToFirst(ctx context.Context, network string, h *host, addresses []netip.Addr, port string) (net.Conn, error) {
 	type result struct {
 		conn *routedConn
 		err  error
@@ -186,6 +194,8 @@ func (b *addressBook) connectToFirst(ctx context.Context, network string, h *hos
 			latest.report(false)
 		case r := <-results:
 			if r.err == nil {
+				// A TLS handshake may hang before the request gets the connection.
+				traceOf(ctx).route.CompareAndSwap(nil, r.conn.route)
 				return r.conn, nil
 			}
 			r.conn.route.report(false)
@@ -201,10 +211,11 @@ func (b *addressBook) connectToFirst(ctx context.Context, network string, h *hos
 func (b *addressBook) dialLastAddress(ctx context.Context, network, nameAndPort string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, b.timeout)
 	defer cancel()
-	address := b.host(nameAndPort).lastAddress()
+	h := b.host(nameAndPort)
+	addresses := h.lastAddresses()
 	_, port, err := net.SplitHostPort(nameAndPort)
-	if err != nil || !address.IsValid() {
+	if err != nil || len(addresses) == 0 {
 		return nil, errors.New("no address is known for " + nameAndPort)
 	}
-	return b.connect(ctx, network, net.JoinHostPort(address.String(), port))
+	return b.connectToFirst(ctx, network, h, addresses, port)
 }

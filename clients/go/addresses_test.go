@@ -252,6 +252,41 @@ func TestAttemptAfterAFailureUsesAnotherAddressOfTheName(t *testing.T) {
 	}
 }
 
+func TestWithSlowLookupsAReleaseLeavesALastAddressThatHangs(t *testing.T) {
+	t.Parallel()
+	for name, addresses := range map[string][]string{"moved": {"127.0.0.2"}, "still listed": {"127.0.0.1", "127.0.0.2"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			faulty, healthy, port := listenOnTwoAddresses(t)
+			var requests counter
+			go http.Serve(healthy, http.HandlerFunc(respondAsNode))
+			go http.Serve(faulty, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if requests.Add(1) > 1 {
+					<-r.Context().Done()
+				}
+				respondAsNode(w, r)
+			}))
+			endpoint := fmt.Sprint("http://gorilla.test:", port)
+			client := must(New(Config{Endpoints: []string{endpoint}, AttemptTimeout: time.Minute}))
+			first, later := newNameServer(t, "127.0.0.1"), newNameServer(t, addresses...)
+			first.serve(client)
+			client.addresses.resolver.Dial = func(context.Context, string, string) (net.Conn, error) {
+				if requests.Load() == 0 {
+					return net.Dial("udp", first.LocalAddr().String())
+				}
+				time.Sleep(lookupWait * 7 / 5)
+				return net.Dial("udp", later.LocalAddr().String())
+			}
+			wantSuccess(t, releaseAt(t, client, endpoint))
+
+			hold := grant{lease: lease{Resource: "a", Token: "secret"}}
+			eventually(t, "a release succeeds", func() bool {
+				return client.attempt(t.Context(), endpoint, hold.newRelease(new(requestKey), ""), 4*lookupWait, 0) == nil
+			})
+		})
+	}
+}
+
 func TestRetryAfterNoQuorumSkipsThePooledConnectionsToThatAddress(t *testing.T) {
 	t.Parallel()
 	faulty, healthy, port := listenOnTwoAddresses(t)

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -562,4 +563,25 @@ func TestBackgroundReleaseThatIsRefusedOrDroppedIsLogged(t *testing.T) {
 		f.cleanUp(t.Context(), []string{f.name}, time.Hour, func(context.Context) error { return <-stuck })
 	}
 	wantText(t, f.logged(), "too many releases")
+}
+
+func TestFewCleanupsAreInFlightAtOnceAndAllOfThemFinish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, stalled := must(New(Config{Endpoints: []string{"http://gorilla.test"}})), make(chan error)
+		var begun counter
+		for range 200 {
+			client.cleanUp(t.Context(), []string{"a"}, time.Hour, func(context.Context) error {
+				begun.Add(1)
+				return <-stalled
+			})
+		}
+		synctest.Wait()
+		inStall := begun.Load()
+		close(stalled)
+
+		wantError(t, client.Close(), nil)
+		if inStall != cleanupsInFlightMax || begun.Load() != 200 {
+			t.Errorf("%d cleanups began during the stall, and %d in all", inStall, begun.Load())
+		}
+	})
 }
