@@ -281,6 +281,7 @@ def queue_body(queue: QueueSummary) -> QueueBody:
         since=format_timestamp(queue.first.since_wall_ms),
         since_ms=queue.first.since_wall_ms,
         any_of=queue.any_of or UNSET,
+        why=queue.why or UNSET,
     )
 
 

@@ -163,9 +163,9 @@ class LocksSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     pending_max: Annotated[int, Meta(ge=1, le=60_000)] = 10_000
     """Maximum number of pending requests per node; further ones get a 503."""
     concern_after_s: Annotated[float, Meta(gt=0, le=86_400)] = 60.0
-    """A lock with waiters is flagged as needing attention if it is held far longer than usual, or
-    if its holder has not extended it for a long time. Neither case is flagged before it has lasted
-    this long."""
+    """A lock is flagged as needing attention if it is held far longer than usual, or if it has
+    waiters and its holder has not extended it for a long time. Neither case is flagged before it
+    has lasted this long."""
     leader_prefixes: str = ""
     """Comma-separated name prefixes of locks that are meant to be held indefinitely while others
     wait, as in a leader election. These locks are never flagged as overdue (held far longer than

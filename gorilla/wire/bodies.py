@@ -290,6 +290,8 @@ class QueueBody(WireBody, frozen=True, kw_only=True):
     any_of: tuple[Resource, ...] | UnsetType = UNSET
     """The locks that these waiters accept as alternatives, without those that the caller may not
     see. Present only in the queues of an overview."""
+    why: str | UnsetType = UNSET
+    """Why the lock is not granted, in words. Present only in the unheldQueues of an overview."""
 
 
 class ConcernBody(WireBody, frozen=True, kw_only=True):
@@ -298,7 +300,7 @@ class ConcernBody(WireBody, frozen=True, kw_only=True):
     resource: Resource
     kind: Literal["silent", "overdue", "failed"]
     """The kind of concern. silent: the lock has waiters, and the holder has shown no activity for a
-    long time. overdue: the lock has waiters, and has been held far longer than usual. failed: its
+    long time. overdue: the lock has been held far longer than usual. failed: its
     last run for a label failed or was lost, even if the next run is in progress."""
     owner: Owner
     fencing_token: FencingToken

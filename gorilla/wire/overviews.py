@@ -49,11 +49,15 @@ class OverviewBody(WireBody, frozen=True, kw_only=True):
     queues: tuple[QueueBody, ...] | UnsetType = UNSET
     """The queues of the locks in mostWaited. Waiters that accept any lock from the same set form a
     separate queue, marked by anyOf, and are counted only there."""
+    unheld_queues: tuple[QueueBody, ...] | UnsetType = UNSET
+    """The longest queues of locks that nobody holds, as during a lock delay. A request for several
+    locks is counted once, and only if none of them is held."""
     leaders: tuple[PrefixCountBody, ...] | UnsetType = UNSET
     """The prefixes whose locks are held by elected leaders."""
     concerns: tuple[ConcernBody, ...] | UnsetType = UNSET
-    """The locks that need attention: first those with waiters, longest wait first, then those whose
-    last run failed. Absent if the node has no leader or lags behind, and can't determine them."""
+    """The locks that need attention: first those with waiters, longest wait first, then other
+    overdue ones, then those whose last run failed. Absent if the node has no leader or lags
+    behind, and can't determine them."""
     concern_count: Annotated[int, Meta(ge=0)] | UnsetType = UNSET
     """How many locks need attention."""
     mishaps: AbnormalEndBodies | UnsetType = UNSET

@@ -257,6 +257,7 @@ class OverviewRoutes(RouteGroup):
             held_longest=tuple(map(held_lock_body, found.held_longest)),
             prefixes=_prefix_count_bodies(found.prefixes),
             queues=tuple(map(queue_body, found.queues)),
+            unheld_queues=tuple(map(queue_body, found.unheld_queues)),
             leaders=_prefix_count_bodies(found.leaders),
             concerns=UNSET if concerns is None else tuple(map(lock_concern_body, concerns[0])),
             concern_count=UNSET if concerns is None else concerns[1],

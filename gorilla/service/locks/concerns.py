@@ -1,8 +1,8 @@
 """Detects locks that need attention, for the dashboard, the command line and alerts.
 
-Only locks that have waiters, or whose last run failed, are examined, so the cost does not depend on
-how many are held. Durations use the cluster time of the last entry, which does not advance without
-a majority.
+Only locks that have waiters, remembered hold times or a failed last run are examined, so the cost
+does not depend on how many are held. Durations use the cluster time of the last entry, which does
+not advance without a majority.
 """
 
 from collections import Counter
@@ -47,7 +47,7 @@ SWEEP_PAUSE_PER_STEP_S: Final = 0.2
 a CPU. The pause is at least ``SWEEP_PAUSE_S``."""
 
 CONCERNS_PER_SWEEP_MAX: Final = 10_000
-"""Maximum number of silent or overdue locks that one sweep reports. Failed runs are not limited."""
+"""Maximum number of silent or overdue locks with waiters that one sweep reports."""
 
 WAITERS_CHECKED_MAX: Final = 64
 """Maximum number of waiters at the head of a queue that are examined to find one that needs this
@@ -66,7 +66,7 @@ class ConcernKind(StrEnum):
     SILENT = "silent"
     """The lock has waiters, and its holder has not extended the lease for a long time."""
     OVERDUE = "overdue"
-    """The lock has waiters, and has been held far longer than usual."""
+    """The lock has been held far longer than usual."""
     FAILED = "failed"
     """The last run for a label failed or was lost. A run in progress does not clear this."""
 
@@ -88,6 +88,8 @@ class QueueSummary(msgspec.Struct, frozen=True):
     first: Waiter
     any_of: tuple[str, ...] = ()
     """The alternative locks, any one of which would satisfy these waiters."""
+    why: str = ""
+    """Why the lock is not granted, if nobody holds it."""
 
 
 class LockConcern(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,8 +124,12 @@ def find_concern(
     table: TableReader, lock: str, usual: UsualHoldRange | None, settings: ConcernSettings
 ) -> LockConcern | None:
     """Return why ``lock`` needs attention, or None. A holder that blocks others comes first."""
-    concern = _find_blocking_holder(table, lock, usual, settings)
-    if concern is not None or (run := table.results.failed_run(lock)) is None:
+    run = table.results.failed_run(lock)
+    is_blocking = _has_blocked_waiter(table, lock)
+    concern = None
+    if is_blocking or run is None:
+        concern = _find_stuck_holder(table, lock, usual, settings, is_blocking=is_blocking)
+    if concern is not None or run is None:
         return concern
     queue = summarise_queue(table, lock)
     return LockConcern(
@@ -131,15 +137,25 @@ def find_concern(
     )
 
 
-def _find_blocking_holder(
-    table: TableReader, lock: str, usual: UsualHoldRange | None, settings: ConcernSettings
+def _has_blocked_waiter(table: TableReader, lock: str) -> bool:
+    """Waiters that accept any lock of a pool are not blocked by the holder of one of its locks."""
+    waiters = islice(table.waiters.queue(lock).values(), WAITERS_CHECKED_MAX)
+    return not all(waiter.is_any for waiter in waiters)
+
+
+def _find_stuck_holder(
+    table: TableReader,
+    lock: str,
+    usual: UsualHoldRange | None,
+    settings: ConcernSettings,
+    *,
+    is_blocking: bool,
 ) -> LockConcern | None:
-    holders, waiters = table.holders(lock), table.waiters.queue(lock)
-    # Waiters that accept any lock of a pool are not blocked by the holder of one of its locks.
-    if not holders or all(one.is_any for one in islice(waiters.values(), WAITERS_CHECKED_MAX)):
+    holders = table.holders(lock)
+    if not holders:
         return None
     found = partial(LockConcern, lock=lock, usual=usual, queue=summarise_queue(table, lock))
-    for lease in holders:
+    for lease in holders if is_blocking else ():
         if silent_ms := _holder_silence_ms(table, lease, usual, settings):
             since_ms = (table.session_of(lease) or lease).updated_wall_ms
             return found(
@@ -198,6 +214,8 @@ class ConcernMonitor:
         self._found: dict[str, ConcernKind] | None = None
         """The locks with a silent or overdue holder, longest wait first; None until a sweep has run
         on up-to-date state."""
+        self._uncontended: list[str] = []
+        """The overdue locks that block no waiter, which are not in ``_found``."""
         self._failed = SortedNames([])
         self._recorded: dict[str, tuple[int, list[int]]] = {}
         """For each lock, the fencing token of its oldest current hold, and the past hold durations
@@ -223,15 +241,18 @@ class ConcernMonitor:
         """
         if not self.is_up_to_date or self._found is None:
             return None
-        waited_for = [lock for lock in self._found if lock.startswith(scope)]
+        stuck = [lock for lock in chain(self._found, self._uncontended) if lock.startswith(scope)]
         failed = (lock for prefix in scope for lock in self._failed.starting_with(prefix, ""))
-        first = list(islice(chain(waited_for, failed), limit))
+        first = list(islice(chain(stuck, failed), limit))
         concerns = list(filter(None, map(self._evaluate_lock, first)))
-        unlisted = len(waited_for) + sum(map(self._failed.count, scope)) - len(first)
+        unlisted = len(stuck) + sum(map(self._failed.count, scope)) - len(first)
         return concerns, len(concerns) + unlisted
 
     def counts(self) -> dict[ConcernKind, int]:
-        """Count the last sweep's concerns by kind; zeros if this node is not up to date."""
+        """Count the last sweep's concerns by kind; zeros if this node is not up to date.
+
+        A hold that blocks no waiter is left out: alerts must not page for a device in maintenance.
+        """
         counted = Counter[ConcernKind]()
         if self._found is not None and self.is_up_to_date:
             counted.update(self._found.values())
@@ -245,13 +266,15 @@ class ConcernMonitor:
             return 0.0
         found: dict[str, ConcernKind] = {}
         long_holds: dict[str, int] = {}
+        uncontended: list[str] = []
         failed: list[str] = []
         work = chain(
             self._examine_contended_locks(found, long_holds),
+            self._find_uncontended_overdue_locks(uncontended, found),
             self._find_locks_with_failed_runs(failed, found),
         )
         steps = await self._steps.run_iterator(work)
-        self._found, self._failed = found, SortedNames(failed)
+        self._found, self._uncontended, self._failed = found, uncontended, SortedNames(failed)
         await self._load_past_holds(long_holds)
         return max(SWEEP_PAUSE_S, steps * SWEEP_PAUSE_PER_STEP_S)
 
@@ -269,9 +292,24 @@ class ConcernMonitor:
             if len(long_holds) < CONCERNS_PER_SWEEP_MAX:
                 long_holds[lock] = holders[0].fencing_token
             has_room = len(concern_kinds) < CONCERNS_PER_SWEEP_MAX
-            concern = self._evaluate_lock(lock) if has_room else None
+            concern = (
+                self._evaluate_lock(lock) if has_room and _has_blocked_waiter(table, lock) else None
+            )
             if concern is not None and concern.kind is not ConcernKind.FAILED:
                 concern_kinds[lock] = concern.kind
+
+    def _find_uncontended_overdue_locks(
+        self, overdue: list[str], listed: Container[str]
+    ) -> Iterator[int]:
+        """Fill ``overdue`` with unlisted locks, whose callers may be refused instead of waiting."""
+        for lock in self._locks.hold_times.list_locks():
+            yield 1
+            if lock in listed or not self._locks.replica.table.holders(lock):
+                continue
+            concern = self._evaluate_lock(lock)
+            if concern is not None and concern.kind is ConcernKind.OVERDUE:
+                overdue.append(lock)
+            yield 1
 
     def _find_locks_with_failed_runs(
         self, failed: list[str], listed: Container[str]

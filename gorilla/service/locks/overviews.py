@@ -36,6 +36,7 @@ from gorilla.service.access.rights import intersect_prefixes
 from gorilla.service.background import wait_for_event
 from gorilla.service.errors import OverloadedError
 from gorilla.service.jobs.monitor import JobMonitor
+from gorilla.service.locks._unheld_queues import list_unheld_queues
 from gorilla.service.locks.abnormal_ends import AbnormalEnd, RecentAbnormalEnds
 from gorilla.service.locks.concerns import SWEEP_PAUSE_S, ConcernMonitor, LockConcern, QueueSummary
 from gorilla.service.locks.prefixes import NAME_SEGMENT_PATTERN, top_level_prefix
@@ -101,6 +102,7 @@ class LockOverview(msgspec.Struct, frozen=True, kw_only=True):
     queues: tuple[QueueSummary, ...]
     """The wait queues of the locks in ``most_waited``. A wait for any one of several locks is
     listed only once."""
+    unheld_queues: tuple[QueueSummary, ...]
     leaders: tuple[tuple[str, int], ...]
     """The leader-election prefixes, each with its number of held locks."""
     concerns: tuple[list[LockConcern], int] | None
@@ -231,6 +233,7 @@ class OverviewStatistics:
 
     Attributes:
         locks_waited_for: Held locks by the number of their waiters, as ``(-waiters, lock)``.
+        unheld_waited_for: The same for the locks that nobody holds.
         holds: Holds by their age, as ``(fencing token, lock)``.
         prefixes: Top-level prefixes by their number of held locks, as ``(-locks, prefix)``.
 
@@ -245,6 +248,7 @@ class OverviewStatistics:
 
     def _start_rebuild(self) -> None:
         self.locks_waited_for = Ranking[str](RANKING_SIZE_MIN)
+        self.unheld_waited_for = Ranking[str](RANKING_SIZE_MIN)
         self.holds = Ranking[int](RANKING_SIZE_MIN)
         self.prefixes = Ranking[str](RANKING_SIZE_MIN)
         self._more_holders: dict[str, int] = {}
@@ -303,7 +307,7 @@ class OverviewStatistics:
         """Return whether a rebuild is needed: events were missed, or a ranking is too short."""
         if self._events.first_number > self._number + 1:
             return True
-        rankings = (self.locks_waited_for, self.holds, self.prefixes)
+        rankings = (self.locks_waited_for, self.unheld_waited_for, self.holds, self.prefixes)
         return self.is_built and any(
             len(ranking) < RANKING_LIMIT_MAX and not ranking.is_complete for ranking in rankings
         )
@@ -409,10 +413,11 @@ class OverviewStatistics:
 
     def _count_waiters(self, lock: str) -> None:
         waiting = len(self._table.waiters.queue(lock))
-        if waiting and self._table.holders(lock):
-            self.locks_waited_for.put(lock, (-waiting, lock))
-        else:
-            self.locks_waited_for.drop(lock)
+        self.locks_waited_for.drop(lock)
+        self.unheld_waited_for.drop(lock)
+        if waiting:
+            ranking = self.locks_waited_for if self._table.holders(lock) else self.unheld_waited_for
+            ranking.put(lock, (-waiting, lock))
 
     def _count_locks(self, prefix: str) -> None:
         if not prefix:
@@ -577,6 +582,7 @@ class OverviewService:
         )
         queues = tuple(islice(_distinct_queues(table, queued, visible_prefixes), limit))
         waited_for = map(table.holders, dict.fromkeys(queue.lock for queue in queues))
+        unheld = (lock for _, lock in statistics.unheld_waited_for.first(NAMES_EXAMINED_MAX))
         oldest = map(self._find_ranked_lease, statistics.holds.first(limit, without))
         return LockOverview(
             locks=statistics.held_lock_count,
@@ -587,6 +593,7 @@ class OverviewService:
             held_longest=self._locks.listed_views(filter(None, oldest), now_ms),
             prefixes=tuple((name, -count) for count, name in statistics.prefixes.first(limit)),
             queues=queues,
+            unheld_queues=tuple(islice(list_unheld_queues(table, unheld, scope, now_ms), limit)),
             leaders=tuple(leaders.items()),
             concerns=self.concerns.list_concerns(scope, limit),
             abnormal_ends=self._abnormal_ends.latest(scope, limit),

@@ -332,6 +332,10 @@ class WaitTimeEstimator:
                 if not known and len(held_ms) > LOCKS_WITH_HOLD_TIMES_MAX:
                     held_ms.popitem(last=False)
 
+    def list_locks(self) -> list[str]:
+        """Return the locks whose hold durations are remembered."""
+        return list(self._held_ms)
+
     def recent_durations_ms(self, lock: str) -> Sequence[int]:
         """Return the durations of the latest holds of ``lock``."""
         return self._held_ms.get(lock, ())

@@ -94,7 +94,7 @@ async def test_a_hold_with_waiters_is_flagged_as_overdue_when_far_longer_than_us
 
 @pytest.mark.parametrize(
     ("lock", "before", "is_waited_for"),
-    [("nobody-waits", (1, 1, 1), False), ("new", (1, 1), True), ("elections/a", (1, 1, 1), True)],
+    [("elections/b", (1, 1, 1), False), ("new", (1, 1), True), ("elections/a", (1, 1, 1), True)],
 )
 def test_a_long_duration_alone_does_not_flag_a_hold_as_overdue(lock, before, is_waited_for):
     @on_virtual_time
@@ -210,7 +210,7 @@ async def test_new_node_reads_usual_hold_durations_from_the_history():
 
 
 @on_virtual_time
-async def test_the_periodic_check_examines_only_locks_with_waiters_and_slows_down_for_many(
+async def test_the_periodic_check_skips_new_locks_without_waiters_and_slows_down_for_many(
     monkeypatch,
 ):
     node = ConcernNode()
@@ -259,3 +259,33 @@ async def test_a_failed_lock_stays_flagged_while_it_is_held_and_is_listed_once()
 
         assert (await node.swept(), node.kind("backup")) == ((["backup"], 1), kind)
         assert node.concerns.counts()[kind] == 1
+
+
+@on_virtual_time
+async def test_a_hung_holder_without_waiters_is_overdue_but_the_gauge_counts_it_only_with_one():
+    node = ConcernNode()
+    await node.record_past_holds("invoices", 1, 1, 1)
+    await node.take("invoices", ttl_s=3600)
+    await asyncio.sleep(2 * MINUTE_S)
+    assert await node.swept() == ([], 0)
+
+    await asyncio.sleep(2 * MINUTE_S)
+    assert (await node.swept(), node.kind("invoices")) == ((["invoices"], 1), "overdue")
+    assert await node.swept(("other/",)) == ([], 0)
+    assert not any(node.concerns.counts().values())
+
+    await node.queue("invoices")
+    assert await node.swept() == (["invoices"], 1)
+    assert node.concerns.counts()[ConcernKind.OVERDUE] == 1
+
+
+@on_virtual_time
+async def test_an_overdue_hold_without_waiters_does_not_take_a_failed_run_out_of_the_gauge():
+    node = ConcernNode()
+    await node.record_past_holds("backup", 1, 1, 1)
+    await node.take("backup", ttl_s=1, once_for="night")
+    await asyncio.sleep(2)
+    await node.hold("backup", 4 * MINUTE_S)
+
+    assert await node.swept() == (["backup"], 1)
+    assert node.concerns.counts() == {"overdue": 0, "silent": 0, "failed": 1}

@@ -74,6 +74,9 @@ def compare(table, scope, figures):
     most = overview_figures.RANKING_LIMIT_MAX
     holds = sorted((one.fencing_token, one.lock) for one in leases)
     assert figures.locks_waited_for.first(most) == [one for one in waited if one[0]][:most]
+    unheld = [lock for lock in table.waiters.queues.keys() - locks if lock.startswith(scope)]
+    ranks = sorted((-len(table.waiters.queue(lock)), lock) for lock in unheld)
+    assert figures.unheld_waited_for.first(most) == ranks[:most]
     assert figures.holds.first(most) == holds[:most]
     assert figures.prefixes.first(most) == counts[:most]
     return len(waits), len(leases) - len(locks)
