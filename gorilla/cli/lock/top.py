@@ -43,7 +43,7 @@ from gorilla.cli.terminal.times import format_api_timestamp, parse_timestamp, wa
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
 from gorilla.text.quantities import format_count, format_duration
-from gorilla.wire.bodies import ConcernBody, HeldLockBody, LockStateBody, WireBody
+from gorilla.wire.bodies import ConcernBody, HeldLockBody, LockStateBody, QueueBody, WireBody
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.events import (
     AcquiredEventBody,
@@ -117,6 +117,9 @@ class TopPageData(WireBody, frozen=True, kw_only=True):
     concerns: tuple[ConcernBody, ...] = ()
     jobs: JobSummaryBody | UnsetType = UNSET
     """The summary of scheduled jobs, or unset if the node does not report jobs."""
+    concern_count: int | UnsetType = UNSET
+    """The number of locks that need attention, or unset if the node can't tell."""
+    unheld_queues: tuple[QueueBody, ...] = ()
 
 
 class DurationSamples:
@@ -291,7 +294,7 @@ def _cluster_time(state: LockStateBody, now: datetime) -> datetime:
 
 def _truncate_sections(content: TopPageData) -> TopPageData:
     """Return the content for JSON or YAML output, with each section truncated."""
-    parts = ("contended", "waits", "holds", "lengths")
+    parts = ("contended", "waits", "holds", "lengths", "unheld_queues")
     first = {part: getattr(content, part)[:ROWS_PER_SECTION] for part in parts}
     return msgspec.structs.replace(content, **first)
 
@@ -311,6 +314,9 @@ _PAGE_OVERHEAD_LINES: Final = 2 + _SECTION_HEADER_LINES * SECTION_COUNT + 1
 """Number of lines on a page that are not table rows: the header, the standard sections' titles and
 the cursor's line."""
 
+_HEARD_S_MAX: Final = 2
+"""A member that has been silent for longer is not counted; a frozen process stays connected."""
+
 _REASON_COLUMN: Final = Column("REASON", flexible=True)
 _NAME_COLUMNS: Final = (Column("RESOURCE", flexible=True), Column("OWNER", flexible=True))
 
@@ -319,18 +325,22 @@ def render_page(content: TopPageData, width: int | None, *, rows: int, color: bo
     """Render a page as lines, with at most ``rows`` table rows in all."""
     lines = _render_header(content, width)
     concerns = _build_problem_locks_table(content)
+    unheld = _build_unheld_queues_table(content)
+    # A prefix, the caller's permissions or an older node can hide what the header counts.
+    no_waits, no_holds = "Nobody waits for a lock.", "No lock is held."
+    if content.cluster.waiting:
+        no_waits = "No waiter was found among the locks that were examined."
+    if content.cluster.held:
+        no_holds = "No holder was found among the locks that were examined."
     parts = [
-        ("Need attention", concerns, ""),
-        ("Most contended", _build_contended_locks_table(content), "Nobody waits for a lock."),
+        ("Need attention", concerns, _describe_unknown_concerns(content)),
+        ("Waited for, but not held", unheld, ""),
+        ("Most contended", _build_contended_locks_table(content), "" if unheld.rows else no_waits),
         ("Longest waits", _build_waits_table(content), ""),
-        ("Longest held", _build_holds_table(content), "No lock is held."),
-        (
-            "Recent holds and waits",
-            _build_durations_table(content),
-            "No lock was released recently.",
-        ),
+        ("Longest held", _build_holds_table(content), no_holds),
+        ("Recent holds and waits", _build_durations_table(content), "No recent release is known."),
     ]
-    rows -= _SECTION_HEADER_LINES if concerns.rows else 0
+    rows -= sum(_SECTION_HEADER_LINES for _, table, nothing in parts[:2] if table.rows or nothing)
     if content.jobs and (content.jobs.counts.scheduled or content.jobs.counts.paused):
         summary = render_view(format_job_counts(content.jobs.counts, content.jobs.problems), width)
         lines += summary
@@ -345,15 +355,27 @@ def render_page(content: TopPageData, width: int | None, *, rows: int, color: bo
     return lines
 
 
+def _describe_unknown_concerns(content: TopPageData) -> str:
+    cluster = content.cluster
+    is_lagging = any(member.lagging for member in cluster.members if member.name == cluster.node)
+    if cluster.leader is None or not cluster.caught_up or is_lagging:
+        return f"{cluster.node} is not up to date: this is only the last state that it knows."
+    if content.concern_count is UNSET:
+        return "The node can't tell now which locks need attention."
+    return ""
+
+
 def _render_header(content: TopPageData, width: int | None) -> list[str]:
     cluster = content.cluster
     connected = sum(
-        1 for member in cluster.members if member.connected or member.name == cluster.node
+        member.name == cluster.node or (member.connected and (member.heard or 0) <= _HEARD_S_MAX)
+        for member in cluster.members
     )
+    lagging = "".join(f", {member.name} lagging" for member in cluster.members if member.lagging)
     leader = "no leader" if cluster.leader is None else f"leader {cluster.leader.name}"
     first = (
         f"{cluster.name or 'gorilla'}  {leader}  "
-        f"{connected} of {len(cluster.members)} members  {wall_clock_now():%H:%M:%S} UTC"
+        f"{connected} of {len(cluster.members)} members{lagging}  {wall_clock_now():%H:%M:%S} UTC"
     )
     sessions = format_count(cluster.sessions, "session")
     second = f"{cluster.held} held  {cluster.waiting} waiting  {sessions}"
@@ -371,6 +393,18 @@ def _build_problem_locks_table(content: TopPageData) -> Table:
     whys += ((job.resource, describe_job_condition(job)) for job in jobs)
     rows: list[list[Cell]] = [[resource, StyledText(why, "warn")] for resource, why in whys]
     return Table((Column("RESOURCE", flexible=True), Column("WHY", flexible=True)), rows, cuts=True)
+
+
+def _build_unheld_queues_table(content: TopPageData) -> Table:
+    columns = (
+        Column("RESOURCE", flexible=True),
+        Column("WAITING", right=True),
+        Column("WHY", flexible=True),
+    )
+    rows: list[list[Cell]] = [
+        [queue.resource, queue.waiting, queue.why or ""] for queue in content.unheld_queues
+    ]
+    return Table(columns, rows, cuts=True)
 
 
 def _build_contended_locks_table(content: TopPageData) -> Table:
@@ -488,7 +522,7 @@ HOLDS_SHOWN_MAX: Final = 100
 """The largest number of holds on a page."""
 
 WAIT_QUEUES_FETCHED_MAX: Final = 20
-"""The largest number of locks whose queues are requested."""
+"""The largest number of held locks, and of others, whose queues are requested."""
 
 HISTORY_ENTRIES_MAX: Final = 1_000
 HISTORY_WINDOW: Final = timedelta(minutes=15)
@@ -538,13 +572,22 @@ class TopPageCollector:
         cluster = self._client.cluster.status()
         waited_for, holds, overview = self._fetch_top_locks()
         names = most_contended_lock_names(waited_for, WAIT_QUEUES_FETCHED_MAX)
+        unheld = (overview.unheld_queues or ()) if overview else ()
+        names += [queue.resource for queue in unheld[:WAIT_QUEUES_FETCHED_MAX]]
         states = [self._client.show(name, stale=True) for name in names]
+        states.sort(key=lambda state: -len(state.waiters))
         with self._thread_lock:
             content = build_top_content(cluster, holds, states, self._samples, wall_clock_now())
         if overview is None:
             return content
         concerns = unset_to_none(overview.concerns) or ()
-        return msgspec.structs.replace(content, concerns=concerns, jobs=overview.jobs)
+        return msgspec.structs.replace(
+            content,
+            concerns=concerns,
+            concern_count=overview.concern_count,
+            jobs=overview.jobs,
+            unheld_queues=unheld,
+        )
 
     def _fetch_top_locks(
         self,

@@ -123,3 +123,39 @@ async def test_top_shows_a_wait_for_any_of_several_locks_only_once():
     assert (
         "\n".join(top.render_page(content, 200, rows=40, color=False)).count("gpu/2 or 3 more") == 2
     )
+
+
+async def test_top_says_why_requests_wait_for_locks_that_nobody_holds():
+    async with running_api() as api, open_client("blocking", api.base_url) as face:
+        await face(lambda c: c.policies.set("delayed", lock_delay=600))
+        await face(lambda c: c.policies.set("rare", min_gap=600))
+        for lock in ("delayed", "rare", "held"):
+            await face(lambda c, lock=lock: c.acquire(lock, owner="anna", timeout=600))
+        for lock in ("delayed", "rare"):
+            await api.ask("DELETE", f"/api/v1/locks/{lock}?reason=hangs")
+        requests = [
+            ("locks/delayed", {"owner": "ben"}),
+            ("locks/rare", {"owner": "carla"}),
+            ("locks", {"owner": "dora", "resources": ["held", "part/a", "part/b"]}),
+        ]
+        waits = []
+        for path, body in requests:
+            sent = api.ask("POST", f"/api/v1/{path}", json={"timeout": 60, "wait": 300, **body})
+            waits.append(asyncio.create_task(sent))
+            await eventually(lambda: len(api.node.replica.table.waiters) == len(waits))
+
+        async def render(prefix):
+            content = await face(lambda c: top.TopPageCollector(c, prefix).collect())
+            return "\n".join(top.render_page(content, 200, rows=40, color=False))
+
+        whole, part, other = [await render(prefix) for prefix in (None, "part/", "other/")]
+        for task in waits:
+            task.cancel()
+
+    assert re.search(r"delayed +1 +lock delay for .+ more, after anna lost the lock", whole)
+    assert re.search(r"rare +1 +minimum gap between grants for ", whole)
+    assert [whole.count(owner) for owner in ("ben", "carla", "dora")] == [1, 1, 1]
+    assert part.count("reserved for dora, who also needs other locks") == 1
+    assert "Nobody waits" not in whole + part + other
+    assert "No lock is held" not in other
+    assert "can't tell now which locks need attention" in whole, "there has been no sweep"
