@@ -47,7 +47,7 @@ function commandOf(isForced, hold, { reason, by }) {
 }
 
 /** @type {(isForced: boolean, hold: HeldLockBody, state: LockStateBody) => Part} */
-function consequences(isForced, hold, { holders, waiters: [next] }) {
+function consequences(isForced, hold, { holders, waiters, moreWaiters = 0 }) {
   const owner = bold(named(hold.owner));
   const others = holders.length - 1;
   if (!isForced) {
@@ -56,7 +56,12 @@ function consequences(isForced, hold, { holders, waiters: [next] }) {
       : " sees the request when it next extends the lock, and decides";
     return sentence(owner, who, " what to do. The lock is not revoked.");
   }
-  const after = next ? [named(next.owner), " is next in the queue."] : "Nobody is waiting for it.";
+  const after = waiters.length
+    ? [
+        count(waiters.length + moreWaiters, "request is waiting", "requests are waiting"),
+        ", but a policy, a limit or a job's attempts may delay or prevent the next grant.",
+      ]
+    : "Nobody is waiting for it.";
   return [
     sentence(
       owner,

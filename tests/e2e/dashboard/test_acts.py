@@ -45,7 +45,7 @@ async def test_force_release_from_the_page_affects_only_the_displayed_holder(tmp
             await page.until("Force release…", "#view")
             await press(page, "Force release…")
             told = await page.text(DIALOG)
-            assert "<i>anna</i> loses this lock at once. ben is next in the queue." in told
+            assert "<i>anna</i> loses this lock at once. 1 request is waiting, but" in told
             assert "it may keep working" in told
             assert f"{HOSTILE_NAME} in gorilla" in told
             await check_layout(page, tmp_path, "page-force")
@@ -93,7 +93,7 @@ async def test_force_release_dialog_updates_when_the_queue_or_holder_changes(tmp
         assert "Nobody is waiting for it." in await page.text(DIALOG)
         await page.type("#act [name=reason]", "it hangs")
         async with entered_in_thread(queueing(url, "db", "ben")):
-            await page.until("anna loses this lock at once. ben is next in the queue.", DIALOG)
+            await page.until("anna loses this lock at once. 1 request is waiting, but", DIALOG)
             await ask(url, "DELETE", f"locks/db/{held['token']}")
             await page.until("anna no longer holds this lock: ben does.", f"{DIALOG} [role=alert]")
             await check_layout(page, tmp_path, "page-force-late")
