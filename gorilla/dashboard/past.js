@@ -108,6 +108,23 @@ function missedRunsRemark({ answer, failure }) {
   return isCut && remark(`Missed runs are shown from the last ${STRIP_RUNS} runs of ${which}. A job's page has more.`);
 }
 
+/** The abnormal ends that the node itself remembers, as on the first view, and what limits them.
+ * @type {(prefix: string, from: number) => {happenings: Happening[], note: Part}} */
+function rememberedEnds(prefix, from) {
+  /** @type {Recalled<OverviewBody>} */
+  const known = recalled(withQuery("api/v1/overview", { prefix, limit: ENTRIES_MAX }));
+  return {
+    happenings: ofMishaps(known.answer?.mishaps ?? [], ENTRIES_MAX).filter((one) => one.ms >= from),
+    note: whenKnown(known, "This node's lock events", ({ mishapsSince }) =>
+      remark(
+        `Lost, forced and failed holds come from this node's memory: at most the latest ${ENTRIES_MAX} of each kind`,
+        mishapsSince && [", since ", clock(mishapsSince)],
+        ".",
+      ),
+    ),
+  };
+}
+
 /** @param {number} since */
 const horizonNote = (since) =>
   element("p", "note", "The history begins at ", clock(since, true), ". Earlier holds and incidents are not known.");
@@ -119,7 +136,8 @@ function troublesPart(cluster, at, prefix) {
   const { history, ...found } = troublesOf(cluster, { limit: ENTRIES_MAX, prefix, ...within }, to);
   const from = at === null ? 0 : at - AROUND_MS;
   const jobs = recentJobs(cluster, prefix);
-  const happenings = withRuns(found.happenings, jobs.answer?.jobs ?? []).filter(
+  const ofNode = !cluster.history.configured || found.failure ? rememberedEnds(prefix, from) : null;
+  const happenings = withRuns([...(ofNode?.happenings ?? []), ...found.happenings], jobs.answer?.jobs ?? []).filter(
     (one) => one.ms <= to && (!one.label || one.ms >= from),
   );
   const begins = from < found.since && found.since;
@@ -153,6 +171,7 @@ function troublesPart(cluster, at, prefix) {
         "p",
         "",
         `${begins ? "Since then, no" : "No"} lock was lost or force-released, no run failed, and no wait was unsuccessful.`,
+        prefix && [" Only locks that begin with ", named(prefix), " were examined."],
       ),
     found.isCut &&
       remark(`Only the latest ${ENTRIES_MAX} of each kind were read. Enter a time or a prefix to see others.`),
@@ -160,6 +179,7 @@ function troublesPart(cluster, at, prefix) {
     found.isLoading && loading(),
     found.failure && whyNot(found.failure, "The history"),
     !cluster.history.configured && remark(NO_HISTORY),
+    ofNode?.note,
     found.isOnlyOfNode && remark("Cluster events are limited to those this node has seen since it started."),
     !found.isOnlyOfNode &&
       Math.max(from, found.since) < found.incidentsSince &&
