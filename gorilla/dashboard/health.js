@@ -69,8 +69,12 @@ function isHistoryInDoubt(history) {
   );
 }
 
+/** @param {ClusterBody} cluster */
+const stillWorks = (cluster) => (cluster.holdOff || spareOf(cluster) < 0 ? "" : " Locks still work.");
+
 /** @type {(cluster: ClusterBody) => Alarm | null} */
-function databaseAlarm({ snapshots, history, node }) {
+function databaseAlarm(cluster) {
+  const { snapshots, history, node } = cluster;
   const probe = isHistoryInDoubt(history) ? historyProbe() : null;
   /** @type {[string | number | null | undefined, string][]} */
   const effects = [
@@ -85,7 +89,7 @@ function databaseAlarm({ snapshots, history, node }) {
     return [
       "warn",
       bold("The database has been failing since ", since, ":"),
-      ` ${what}. Locks still work. The log of ${node} has the error.`,
+      ` ${what}.${stillWorks(cluster)} The log of ${node} has the error.`,
     ];
   }
   const behind = history.behind ?? probe?.answer?.completeUpTo?.behind ?? 0;
@@ -93,7 +97,7 @@ function databaseAlarm({ snapshots, history, node }) {
   return [
     "warn",
     bold(`The history is ${count(behind, "event", "events")} behind.`),
-    " Locks still work. Check the nodes' logs and the database.",
+    `${stillWorks(cluster)} Check the nodes' logs and the database.`,
   ];
 }
 
@@ -124,18 +128,17 @@ function leaderAlarm(cluster) {
 function memberAlarm(cluster) {
   const away = awayIn(cluster);
   const spare = spareOf(cluster);
-  const effect = spare > 0 ? " Locks still work." : spare === 0 && " Locks work until another node fails.";
+  const effect = spare === 0 && !cluster.holdOff ? " Locks work until another node fails." : stillWorks(cluster);
   return away.length
     ? ["warn", bold("This node can't reach ", listed(away.map(pageOf)), silentSince(away), "."), effect]
     : null;
 }
 
-/** Only the leader knows which of the other members lag.
- * @type {(cluster: ClusterBody) => Alarm | null} */
+/** @type {(cluster: ClusterBody) => Alarm | null} */
 function lagAlarm(cluster) {
   const lagging = cluster.members.filter((member) => member.lagging);
   return lagging.length
-    ? ["warn", bold("Lagging far behind, and not ready: ", listed(lagging.map(pageOf)), "."), " Locks still work."]
+    ? ["warn", bold("Lagging far behind, and not ready: ", listed(lagging.map(pageOf)), "."), stillWorks(cluster)]
     : null;
 }
 
@@ -216,13 +219,7 @@ function showHealth(cluster, told) {
   byId("where").textContent = `From node ${cluster.node}`;
 }
 
-/** Names the cluster, and gives its tab a colour of its own.
- * @param {string} name */
+/** @param {string} name */
 function showCluster(name) {
-  if (byId("home").textContent === name && byId("icon").dataset.name === name) return;
-  const hue = [...name].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 360, 220);
-  const shape = "M4 7V5a4 4 0 0 1 8 0v2h2v8H2V7zm2 0h4V5a2 2 0 0 0-4 0z";
-  const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><path fill="hsl(${hue} 65% 48%)" fill-rule="evenodd" d="${shape}"/></svg>`;
-  Object.assign(byId("icon"), { href: `data:image/svg+xml,${encodeURIComponent(icon)}` }).dataset.name = name;
-  byId("home").textContent = name;
+  if (byId("home").textContent !== name) byId("home").textContent = name;
 }

@@ -410,7 +410,11 @@ async function jobsView({ query }) {
       element("p", isCurrent ? "lead" : "note", lead),
       element("div", "", isCurrent && unwatchedNote(counts)),
       element("div", "filters", stateTabs(counts, problems, prefix, state), jobFilter(prefix, state)),
-      element("div", isCurrent ? "" : "outdated", jobs.length ? jobTable(jobs) : remark("No job matches.")),
+      element(
+        "div",
+        isCurrent ? "" : "outdated",
+        jobs.length ? jobTable(jobs) : remark(cursor || after ? "No job on this page matches." : "No job matches."),
+      ),
       cursor && fold(jobsAddress({ prefix, state, after: cursor }), "Next page"),
       after && fold(jobsAddress({ prefix, state }), "First page"),
     ];

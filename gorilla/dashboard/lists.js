@@ -30,18 +30,18 @@ function listTitle(prefix) {
   return element("h1", "", prefix ? [link(listAddress({}), "Locks"), " that begin with ", up] : "Locks");
 }
 
-/** @type {(prefix: string, sort: string, after: string) => Promise<() => Part>} */
-async function askList(prefix, sort, after) {
+/** @type {(prefix: string, sort: string, after: string, cluster: Promise<ClusterBody>) => Promise<() => Part>} */
+async function askList(prefix, sort, after, cluster) {
   if (sort === "held" || sort === "waiting") {
     const found = await askOverview({ prefix, limit: RANKED_MAX });
     if (found instanceof Failure) return () => whyNot(found);
-    const holds = sort === "held" ? found.heldLongest : found.mostWaited;
-    const more = holds.length >= RANKED_MAX && `These are the first ${RANKED_MAX}. Choose a prefix to see others.`;
+    const { length } = sort === "held" ? found.heldLongest : queueRows(found);
+    const more = length >= RANKED_MAX && `These are the first ${RANKED_MAX}. Choose a prefix to see others.`;
     return () => [
-      !holds.length && remark("None."),
-      holds.length > 0 &&
+      !length && ((sort === "waiting" && unlistedWaitsRemark(found)) || remark("None.")),
+      length > 0 &&
         (sort === "held"
-          ? lockTable("Held locks", holds.slice(0, RANKED_MAX), found.queues)
+          ? lockTable("Held locks", found.heldLongest.slice(0, RANKED_MAX), found.queues)
           : queueTable(queueRows(found).slice(0, RANKED_MAX))),
       more && remark(more),
       partRemark(found),
@@ -51,23 +51,25 @@ async function askList(prefix, sort, after) {
   /** @type {LockListBody | Failure} */
   const page = await orFailure(ask(withQuery("api/v1/locks", query)));
   if (page instanceof Failure) return () => whyNot(page);
-  const found = page.locks.some((hold) => hold.waiting) && (await askOverview({ prefix, limit: RANKED_MAX }));
+  const found = (await cluster).waiting > 0 && (await askOverview({ prefix, limit: RANKED_MAX }));
   const overview = found instanceof Failure || !found ? null : found;
-  const choices = () => (overview ? queueRows(overview).filter((row) => !row.resource) : []);
+  const otherQueues = () => (overview ? queueRows(overview).filter((row) => !row.resource || row.isUnheld) : []);
   return () => [
-    choices().length > 0 && element("section", "", queueTable(choices())),
-    page.locks.length ? lockTable("Held locks", page.locks, overview?.queues) : remark("None is held."),
+    otherQueues().length > 0 && element("section", "", queueTable(otherQueues())),
+    page.locks.length
+      ? lockTable("Held locks", page.locks, overview?.queues)
+      : remark(after ? "No further lock is held." : "None is held."),
     page.cursor && fold(listAddress({ prefix, sort, after: page.cursor }), "Next page"),
     after && fold(listAddress({ prefix, sort }), "First page"),
   ];
 }
 
-/** @type {(query: URLSearchParams) => Promise<Painter>} */
-async function listView(query) {
+/** @type {(query: URLSearchParams, asked: Promise<ClusterBody>) => Promise<Painter>} */
+async function listView(query, asked) {
   const [prefix, sort, after, below] = ["prefix", "sort", "after", "below"].map((name) => query.get(name) ?? "");
   // The address of the list of jobs in 0.3.0.
   if (sort === "jobs") location.replace(jobsAddress({ prefix }));
-  const rows = await askList(prefix, sort, after);
+  const rows = await askList(prefix, sort, after, asked);
   return (cluster) => {
     const sorts = SORTS.map(([name, label]) =>
       Object.assign(link(listAddress({ prefix, sort: name }), label), { ariaCurrent: name === sort ? "true" : null }),
@@ -119,7 +121,13 @@ function foundParts({ locks, jobs, isComplete }, text) {
     !locks.length &&
       !jobNames.size &&
       isComplete &&
-      element("p", "", "No held or awaited lock has this text in its name, owner or reason."),
+      element(
+        "p",
+        "",
+        "No held lock has this text in its name, owner or reason. Waiters for locks that nobody holds are not searched: see ",
+        link(listAddress({ sort: "waiting" }), "the queues"),
+        ".",
+      ),
     !jobs && remark("This node can't search for jobs now."),
     !isComplete && remark("There may be more results: narrow your search."),
     !locks.some((hold) => hold.resource === text) &&
@@ -128,10 +136,10 @@ function foundParts({ locks, jobs, isComplete }, text) {
   ];
 }
 
-/** @type {(at: Place) => Promise<Painter>} */
-async function findView({ query }) {
+/** @type {(at: Place, asked: Promise<ClusterBody>) => Promise<Painter>} */
+async function findView({ query }, asked) {
   const text = query.get("q");
-  if (!text) return listView(query);
+  if (!text) return listView(query, asked);
   const found = await orFailure(
     askOr(withQuery("api/v1/search", { q: text, limit: SHOWN_MAX }), () => searchedHere(text)),
   );

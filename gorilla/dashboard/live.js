@@ -1,5 +1,5 @@
 // One stream of events for all tabs of a browser that show the same caller's locks. The tab that has
-// the lease reads it and tells the others. A hidden tab neither reads nor asks.
+// the lease reads it and tells the others. A hidden tab does not read it.
 const TYPES = "acquired,released,expired,forced,queued,left,release_requested,gap_lifted,member";
 const LEASE_MS = 4000, RETRY_MS = 3000, BUSY_EVENTS_MAX = 100, BUSY_MS = 60000;
 const pace = { redrawMs: 2000, calmMs: 5000 };

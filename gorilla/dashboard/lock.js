@@ -90,7 +90,7 @@ function headline({ holders, concern, lastRun }, why) {
 function signOfLife({ holders, concern }) {
   if (concern?.kind === "silent")
     return "It may have stopped, or be working without extending the lock: find out before you force a release. ";
-  if (concern?.run && !holders.length) return "Nobody has taken over. The next job that requests this label will run. ";
+  if (concern?.run && !holders.length) return "Nobody has taken over. ";
   if (holders.length !== 1) return null;
   const [{ session, createdAt, createdAtMs, updatedAt, updatedAtMs }] = holders;
   if (session) return "It holds the lock through a session, which ends when its heartbeats stop. ";
@@ -101,7 +101,7 @@ function signOfLife({ holders, concern }) {
 /** @param {LockStateBody} state */
 function queueSentence({ waiters, moreWaiters = 0, held }) {
   const waiting = waiters.length + moreWaiters;
-  if (!waiters.length) return held && "Nobody is waiting.";
+  if (!waiters.length) return held && "Nobody is in the queue.";
   return [count(waiting, "is waiting, for ", "are waiting, the first for "), age(waiters[0].since), "."];
 }
 

@@ -37,7 +37,7 @@ function firstHolds(holds) {
   return holds.filter(({ resource }) => !seen.has(resource) && seen.add(resource));
 }
 
-/** @typedef {Omit<OverviewBody, "holds" | "waiting" | "asOf" | "asOfMs"> & {isPart?: boolean}} Overview */
+/** @typedef {Omit<OverviewBody, "holds" | "waiting" | "asOf" | "asOfMs"> & {waiting?: number, isPart?: boolean}} Overview */
 
 /** @type {(prefix: string) => Promise<Overview>} */
 async function countedHere(prefix) {
@@ -120,7 +120,7 @@ function concernCard(concern) {
     lockAddress(resource),
     element("span", "top", element("span", "lock", lockName(resource)), element("span", "", beside)),
     element("p", "", element("em", "", what), usual && `, usually ${usual}`, " · ", named(owner)),
-    element("p", "", next),
+    next && element("p", "", next),
   );
   return keyed(resource, element("li", "", card));
 }
@@ -138,6 +138,9 @@ function lockConcerns({ concerns = [], concernCount = 0, jobs }) {
   return { concerns: own, total: own.length + Math.max(0, unlisted) };
 }
 
+/** @param {Overview} found */
+const attentionCount = (found) => lockConcerns(found).total + (found.jobs ? problemCount(found.jobs.counts) : 0);
+
 /** The rule is the node's. It gives no verdict without a leader, and none if it is of an earlier release.
  * @type {(found: Overview, cluster: ClusterBody) => Part} */
 function concernsPart(found, cluster) {
@@ -150,21 +153,25 @@ function concernsPart(found, cluster) {
     );
   }
   const { concerns, total: lockCount } = lockConcerns(found);
-  const jobProblems = found.jobs ? problemCount(found.jobs.counts) : 0;
-  const concernCount = lockCount + jobProblems;
-  const isJudged = found.concerns && (found.jobs || !hasResults(cluster));
+  const concernCount = attentionCount(found);
+  const jobProblems = concernCount - lockCount;
+  // A node of 0.7.0, which lacks `unheldQueues`, examines only the holders that have waiters.
+  const isJudged = found.concerns && found.unheldQueues && (found.jobs || !hasResults(cluster));
+  if (!concernCount && found.waiting && !found.locks)
+    return element("section", "", element("h1", "", `${count(found.waiting, "request is", "requests are")} waiting`));
   if (!concernCount && !isJudged) return element("h1", "", "Locks");
   if (!concernCount)
     return element(
       "section",
       "",
       element("h1", "", seenPrefixes() ? "None of your locks needs attention" : "No lock needs attention"),
+      found.locks > 0 && remark("A long hold is noticed only if this node knows three earlier holds of its lock."),
     );
   const cards = [...concerns.map(concernCard), ...(found.jobs?.problems ?? []).map(jobCard)];
   const unlisted = concernCount - cards.length;
   const more = cards.splice(CONCERNS_SHOWN);
   const subjects = [lockCount && count(lockCount, "lock", "locks"), jobProblems && count(jobProblems, "job", "jobs")];
-  shown.note = `${count(concernCount, "needs", "need")} attention`;
+  shown.concernCount = concernCount;
   return element(
     "section",
     "",
@@ -187,11 +194,17 @@ function concernsPart(found, cluster) {
   );
 }
 
+/** A node of 0.7.0 lists only the queues of held locks.
+ * @param {Overview} found */
+const unlistedWaitsRemark = ({ waiting = 0 }) =>
+  waiting > 0 && remark(count(waiting, "request is", "requests are"), " waiting for locks that are not listed here.");
+
 /** @param {Overview} found */
 function queuesPart(found) {
   const onCards = lockConcerns(found).concerns.slice(0, CONCERNS_SHOWN);
   const rows = queueRows(found);
-  const others = rows.filter((row) => !onCards.some((one) => one.resource === row.resource));
+  if (!rows.length) return !found.leaders?.length && unlistedWaitsRemark(found);
+  const others = rows.filter((row) => row.isUnheld || !onCards.some((one) => one.resource === row.resource));
   return (
     others.length > 0 &&
     section(
@@ -260,7 +273,8 @@ async function nowView() {
     const summary = jobSummary(found, cluster);
     const uses = prefixUses(found.prefixes, freeLocks("", cluster));
     const none = seenPrefixes() ? "None of your locks is held" : "No lock is held";
-    if (!found.locks && !found.concerns?.length && !found.jobs?.problems.length && isUpToDate(cluster)) {
+    const isIdle = !found.locks && !found.waiting && !found.concerns?.length && !found.jobs?.problems.length;
+    if (isIdle && isUpToDate(cluster)) {
       const hasJobs = found.jobs && jobCount(found.jobs.counts) > 0;
       const main = [
         uses.length > 0 && section("Recently used", "", firstPrefixes(uses)),

@@ -59,7 +59,10 @@ async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body, parse
   }
   if (token !== caller.token) throw failureOf("Somebody else has signed in.", { isOutdated: true });
   if (answer.ok) return told;
-  throw failureOf(told.detail || `HTTP ${answer.status}`, { code: told.code || "http", status: answer.status });
+  throw failureOf(told.detail || `The request failed with HTTP ${answer.status}.`, {
+    code: told.code || "http",
+    status: answer.status,
+  });
 }
 
 /** The answer, or why there is none in time. Other failures concern the whole page, and are thrown.

@@ -18,13 +18,15 @@ const VIEWS = new Map([
 ]);
 const COUNT_MS = 1000;
 const PLACES_KEPT = 100;
+const SIGNED_OUT = "Signed out";
 
 /** What the node said last. */
 const shown = {
   /** @type {ClusterBody | null} */ cluster: null,
   /** @type {Examined} */ examined: { findings: [] },
   /** @type {Painter | null} */ painter: null,
-  /** What the view adds to the title of the tab. */ note: "",
+  /** How many locks and jobs need attention, if the view shows them. */ concernCount: 0,
+  /** @type {TabAlarm | null} */ tabAlarm: null,
   /** Whether a lock's view belongs to the tab Jobs; while it loads, that follows the previous view. */ isJob: false,
   seenAt: 0,
   isStale: false,
@@ -57,13 +59,13 @@ const searchField = () => /** @type {HTMLInputElement} */ (byId("sought"));
 /** Shows the view of the address with these parts; what is the same stays.
  * @param {Part} parts */
 function show(parts) {
-  const { view, name } = place();
+  const { view } = place();
   const title = VIEWS.get(view)?.title;
   if (view !== "lock") shown.isJob = view === "jobs";
   const tab = shown.isJob ? "jobs" : view === "find" || view === "lock" ? "" : view;
   for (const each of byId("views").querySelectorAll("a")) each.ariaCurrent = each.hash === `#/${tab}` ? "page" : null;
   update(byId("view"), [title && element("h1", "", title), parts]);
-  document.title = [readable(name) || title || shown.note, byId("home").textContent].filter(Boolean).join(" · ");
+  showTab(shown.tabAlarm);
 }
 
 /** @param {HTMLElement} why Why the view is not there yet. */
@@ -76,8 +78,9 @@ function paint() {
   showZone();
   showHealth(cluster, alarms(cluster, examined.findings, examined.failure));
   if (!painter) return;
-  shown.note = "";
+  shown.concernCount = 0;
   show(painter(cluster));
+  showTab(tabAlarmOf(cluster, examined, shown.concernCount));
   if (!scrolls.wanted) return;
   scrollTo(0, scrolls.wanted);
   if (scrollY >= scrolls.wanted - 1 || !byId("view").querySelector(".loading")) scrolls.wanted = 0;
@@ -89,7 +92,7 @@ function forgetShown() {
   Object.assign(shown, { cluster: null, painter: null, seenAt: 0 });
   lockShown = null;
   showCluster("Gorilla");
-  document.title = "Gorilla";
+  showTab(null);
 }
 
 /** The page is shown without findings too, unless the caller has to sign in or has changed.
@@ -124,9 +127,15 @@ async function refresh(isCurrent) {
   paint();
 }
 
+/** @param {unknown} failure */
+function failureLabel(failure) {
+  const status = failure instanceof Failure ? failure.status : 0;
+  return status === 401 ? SIGNED_OUT : status === 403 ? "Refused" : "No response";
+}
+
 /** What was shown stays, but greyed, without buttons, and with its lengths of time stopped.
- * @param {string} reason */
-function outOfDate(reason) {
+ * @type {(reason: string, label: string) => void} */
+function outOfDate(reason, label) {
   const { cluster, painter, seenAt } = shown;
   const others = cluster?.members.filter((member) => member.name !== cluster.node) ?? [];
   const since = seenAt > 0 && [
@@ -135,7 +144,8 @@ function outOfDate(reason) {
     painter ? "; the data below is out of date." : ".",
   ];
   banners([["bad", bold(reason), since, others.length > 0 && [" Continue on ", listed(others.map(pageOf)), "."]]]);
-  showDot("bad", "No response");
+  showDot("bad", label);
+  showTab({ grade: "bad", text: label });
   shown.isStale = true;
   byId("live").classList.add("stale");
   if (!painter) showEmpty(remark("This view can't be shown until the node responds."));
@@ -146,11 +156,10 @@ function outOfDate(reason) {
 function fail(failure) {
   if (!(failure instanceof Failure)) {
     reportError(failure);
-    outOfDate("This page can't display the node's response. Reload the page.");
+    outOfDate("This page can't display the node's response. Reload the page.", failureLabel(failure));
   } else if (failure.isOutdated) return 0;
   else if (failure.status === 401) return refuse(failure.message);
-  else if (failure.status === 403) banners([["warn", failure.message]]);
-  else outOfDate(failure.message);
+  else outOfDate(failure.message, failureLabel(failure));
   return pace.redrawMs;
 }
 
@@ -196,7 +205,7 @@ function noteEntry() {
 // The address has changed. The new view begins at once, and does not wait for the requests of the old one.
 function arrive() {
   noteEntry();
-  Object.assign(shown, { painter: null, note: "" });
+  shown.painter = null;
   Object.assign(drawing, { number: drawing.number + 1, isRunning: false });
   for (const known of answers.values()) if (known.answer) Object.assign(known, { keptMs: 0, until: 0 });
   for (const id of ["view", "done"]) byId(id).replaceChildren();
@@ -245,6 +254,7 @@ addEventListener("hashchange", () => {
 addEventListener("keydown", reachForSearch);
 document.addEventListener("visibilitychange", () => {
   if (document.hidden) leaveStream();
+  planBackgroundCheck();
   turn();
 });
 byId("search").addEventListener("submit", openFound);
@@ -263,3 +273,4 @@ setInterval(() => {
 }, COUNT_MS);
 showZone();
 arrive();
+planBackgroundCheck();

@@ -81,11 +81,11 @@ function choiceName(names) {
   return listed([...names.slice(0, NAMED_MAX).map(lockLink), ...rest]);
 }
 
-/** @typedef {{key: string, resource?: string, waiting: number, cells: Parts}} QueueRow */
+/** @typedef {{key: string, resource?: string, isUnheld?: boolean, waiting: number, cells: Parts}} QueueRow */
 
 /** One row for each lock with waiters of its own, and one for each set of locks of which waiters take any.
  * @type {(found: Overview) => QueueRow[]} */
-function queueRows({ mostWaited, queues = [] }) {
+function queueRows({ mostWaited, queues = [], unheldQueues = [] }) {
   const ofLocks = withoutChoosers(mostWaited, queues).map((hold) => {
     const { resource, waiting = 0 } = hold;
     const queue = queues.find((each) => each.resource === resource && !each.anyOf);
@@ -96,7 +96,13 @@ function queueRows({ mostWaited, queues = [] }) {
     const first = ["first waiter: ", named(owner), reason && [" · ", named(reason)]];
     return anyOf ? [{ key: `\n${at}`, waiting, cells: [choiceName(anyOf), first, age(since), figure(waiting)] }] : [];
   });
-  return [...ofLocks, ...ofChoices].filter((row) => row.waiting).sort((one, other) => other.waiting - one.waiting);
+  const ofUnheld = unheldQueues.map(({ resource, why = "", since, waiting }) => {
+    const cells = [lockLink(resource), element("span", "why", "nobody: ", named(why)), age(since), figure(waiting)];
+    return { key: resource, resource, isUnheld: true, waiting, cells };
+  });
+  return [...ofLocks, ...ofUnheld, ...ofChoices]
+    .filter((row) => row.waiting)
+    .sort((one, other) => other.waiting - one.waiting);
 }
 
 /** @param {QueueRow[]} rows */

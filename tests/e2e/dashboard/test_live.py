@@ -12,7 +12,7 @@ from tests.support.dashboard.cases import ask, console_errors, running_page
 
 pytestmark = pytest.mark.e2e
 
-DISABLE_POLLING = "pace.calmMs = 1e8"
+DISABLE_POLLING = "pace.calmMs = background.pauseMs = 1e8"
 """A script that disables polling, so that only events trigger a refresh."""
 
 HIDE = """
@@ -42,7 +42,7 @@ async def until_live(page: Page) -> None:
         await asyncio.sleep(0.05)
 
 
-async def test_tabs_share_one_event_stream_and_hidden_tabs_send_no_requests(tmp_path):
+async def test_tabs_share_one_event_stream_and_hidden_tabs_do_not_follow_changes(tmp_path):
     async with running_page(tmp_path, 1) as (nodes, page):
         url = nodes.url("n1")
         await ask(url, "POST", "locks/a", owner="anna", timeout=600)
