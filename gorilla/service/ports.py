@@ -229,7 +229,7 @@ class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
     relearning: bool = False
     """Whether the member is recovering data that its disk lost; it does not vote meanwhile."""
     is_lagging: bool = False
-    """Whether the member has stepped aside because of its lag; known on the leader only."""
+    """Whether the member has stepped aside because of its lag, as far as the leader knows."""
     has_slow_disk: bool = False
     """Whether the member's syncs are far slower than the leader's; known on the leader only."""
 

@@ -67,6 +67,11 @@ class PeerLag(NamedTuple):
     suspects_leader: bool = False
     round_trip_s: float = 0.0
 
+    @property
+    def may_have_late_leader(self) -> bool:
+        """Whether the follower lags notably, or would agree to the leader's dismissal."""
+        return self.suspects_leader or NOTABLE_LAG_S < self.lag_s < math.inf
+
     def upper_bound_s(self, now_s: float) -> float:
         """Return the lag that the follower may have reached since its reply.
 

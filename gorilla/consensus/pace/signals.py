@@ -46,6 +46,8 @@ class Echo(_Signal, frozen=True, tag="echo"):
     commit_index: int
     """The leader's commit index when the report arrived."""
     handovers: HandoverCount
+    lagging_followers: list[str] = []
+    """The followers that have stepped aside, so that every node can show them. Not from 0.7.0."""
 
 
 class Query(_Signal, frozen=True, tag="query"):
@@ -63,6 +65,7 @@ class Reply(_Signal, frozen=True, tag="reply"):
     lag_s: float | None
     """The follower's lag; None if that is unknown, or if the follower has stepped aside."""
     suspects_leader: bool
+    """Whether the follower agrees to a dismissal: it suspects the leader, or hears no leader."""
     was_padded: bool
 
 

@@ -205,6 +205,7 @@ class Engine:
             send=send,
             reset_link=self._wire.reset,
             is_caught_up=lambda: self._following.caught_up,
+            hears_leader=lambda: self._election.is_leader_alive(core.now, self._voters.ids),
         )
         self._inbox = Inbox(
             self._core,

@@ -17,13 +17,7 @@ from gorilla.consensus.pace.handovers import (
     find_faster_followers,
     find_slower_followers,
 )
-from gorilla.consensus.pace.lag import (
-    NOTABLE_LAG_S,
-    LagJudge,
-    LagMeter,
-    PeerLag,
-    find_majority_lag_s,
-)
+from gorilla.consensus.pace.lag import LagJudge, LagMeter, PeerLag, find_majority_lag_s
 from gorilla.consensus.pace.samples import SAMPLE_INTERVAL_S, RecentSamples
 from gorilla.consensus.pace.signals import (
     SIGNAL_AGE_S_MAX,
@@ -67,7 +61,7 @@ class PaceMonitor:
         due_s: When the next sample is due (real time, seconds).
         outgoing: The signal for the next append or acknowledgement to each peer.
         status: The measurements and verdicts as of the last sample.
-        lagging_followers: On the leader, the followers that have stepped aside.
+        lagging_followers: The followers that have stepped aside, as far as the leader knows.
         slow_disk_followers: On the leader, the followers whose syncs are far slower than its own.
 
     """
@@ -85,11 +79,12 @@ class PaceMonitor:
         send: SendMessage,
         reset_link: Callable[[str], None],
         is_caught_up: Callable[[], bool],
+        hears_leader: Callable[[], bool],
     ) -> None:
         self._core, self._clock, self._journal = core, clock, journal
         self._voters, self._links, self._leading = voters, links, leading
         self._send, self._reset_link = send, reset_link
-        self._is_caught_up = is_caught_up
+        self._is_caught_up, self._hears_leader = is_caught_up, hears_leader
         self._heartbeat_s = heartbeat_s
         self.due_s = -math.inf
         self.outgoing: dict[str, object] = {}
@@ -152,11 +147,14 @@ class PaceMonitor:
             case Report() as report if core.leads:
                 handovers.adopt(report.handovers, self._real_s)
                 self._reports[peer] = (core.now, report)
-                echo = Echo(report.stamp, core.raftCommitIndex, handovers.handovers)
+                echo = Echo(
+                    report.stamp, core.raftCommitIndex, handovers.handovers, self.lagging_followers
+                )
                 self.outgoing[peer] = encode_signal(echo)
             case Echo() as echo if is_from_leader:
                 handovers.adopt(echo.handovers, self._real_s)
                 self._meter.record_echo(echo)
+                self.lagging_followers = echo.lagging_followers
             case Query() as query:
                 self._send(peer, build_signal_message(self._build_reply(query)))
             case Reply(was_padded=True) as reply:
@@ -222,6 +220,9 @@ class PaceMonitor:
         return self.suspicion.suspects_leader(self._real_s, self._syncs.highest or 0.0)
 
     def _build_reply(self, query: Query) -> Reply:
+        if not self._core.leads and not self._hears_leader():
+            # This node would vote for another leader, but followers that hear the leader won't.
+            return Reply(query.stamp, None, suspects_leader=True, was_padded=bool(query.padding))
         lag_s = None if self._judge.is_lagging else self._measure_lag()
         return Reply(query.stamp, lag_s, self._suspects_leader(), was_padded=bool(query.padding))
 
@@ -259,13 +260,13 @@ class PaceMonitor:
             self._send(peer, build_signal_message(Query(self._core.now)))
         if self.suspicion.is_leader_late and not self._core.has_unapplied_entries:
             self._test_link(now_s)
-        if report.suspects_leader:
+        if report.suspects_leader and self._hears_leader():
             self._dismiss_if_majority_agrees(now_s)
 
     def _test_link(self, now_s: float) -> None:
         """If most followers lag, test whether the link to one of them is faster than the leader."""
         replies = self._follower_replies()
-        lagging = [peer for peer in replies if NOTABLE_LAG_S < replies[peer].lag_s < math.inf]
+        lagging = [peer for peer in replies if replies[peer].may_have_late_leader]
         if len(lagging) + 1 < self._quorum or not lagging:
             return
         most_prompt = max(lagging, key=lambda peer: replies[peer].queried_s)
@@ -316,7 +317,10 @@ class PaceMonitor:
     def _watch_leadership(self, now_s: float) -> LeaderSlowness | None:
         """Hand over if a majority without this leader is far faster; return why it is slow."""
         term, reports = self._core.raftCurrentTerm, self._recent_reports()
-        self.lagging_followers = [peer for peer, report in reports.items() if report.is_lagging]
+        # Old reports count too, because a lagging follower's next report may take seconds.
+        self.lagging_followers = [
+            peer for peer, (_, report) in self._reports.items() if report.is_lagging
+        ]
         self.slow_disk_followers = find_slower_followers(self._syncs.highest, reports)
         faster = find_faster_followers(self._syncs.lasting, reports)
         slowness = None
