@@ -1,7 +1,7 @@
 """A node that is far slower than the majority steps aside, and holders keep their locks.
 
 Whole nodes run in virtual time, with default timing. The holders are the shipped client with locks
-of 10 s; half of them know all nodes, and the others use a balancer.
+of 10 s, or of 30 s for commands; half of them know all nodes, and the others use a balancer.
 """
 
 from collections.abc import Iterator
@@ -22,13 +22,17 @@ from tests.support.virtual.holders import Contenders, Holders, Writers
 from tests.support.virtual.limping import LimpingCluster
 from tests.support.virtual.promise import LAG_CHECK, PromiseRun
 
+HOLDERS = sized(2, 8)
+WRITERS = sized(2, 6)
+COMPACTING = JournalSection(compact_entries=sized(20, 100), retain_entries=10)
+
 
 @contextmanager
 def busy_cluster(size: int = 3, **options) -> Iterator[tuple[LimpingCluster, Holders]]:
     with LimpingCluster(size, **options) as cluster:
-        holders = Holders(cluster)
-        Writers(cluster, 6)
-        Contenders(cluster)
+        holders = Holders(cluster, HOLDERS)
+        Writers(cluster, WRITERS)
+        Contenders(cluster, sized(0, 3))
         cluster.wait(1)
         yield cluster, holders
 
@@ -36,7 +40,8 @@ def busy_cluster(size: int = 3, **options) -> Iterator[tuple[LimpingCluster, Hol
 def limp(cluster: LimpingCluster, nodes: list[str], part: str, severity: float) -> None:
     """Slow down a part: to some seconds per sync or event, or to a share of a link's traffic."""
     if part in ("in", "out"):
-        bytes_per_s = severity * cluster.bytes_per_s(nodes[0], part)
+        # The short form has less traffic, of which the same share would look like silence.
+        bytes_per_s = sized(2, 1) * severity * cluster.bytes_per_s(nodes[0], part)
         for node in nodes:
             cluster.slow_link(node, part, bytes_per_s)
         return
@@ -47,6 +52,23 @@ def limp(cluster: LimpingCluster, nodes: list[str], part: str, severity: float) 
 
 def ever_lagging(cluster: LimpingCluster) -> set[str]:
     return {node for status in cluster.timeline for node in status.failing(LAG_CHECK)}
+
+
+def impair_links_of_leader(cluster: LimpingCluster, faults: str) -> None:
+    """Apply one of the space-separated faults to the link to each of the first followers."""
+    impair = {
+        "late": partial(cluster.delay_link, delay_s=1.5),
+        "lossy": partial(cluster.lose_packets, share=0.3),
+        "silent": cluster.silence_link,
+    }
+    for follower, fault in zip(cluster.followers, faults.split(), strict=False):
+        impair[fault](cluster.leader, follower)
+
+
+def shown_as_lagging(cluster: LimpingCluster, node: str) -> list[str]:
+    caller = connect(cluster, "page", node)
+    _, view = cluster.result(cluster.outside, caller.ask("GET", "/api/v1/cluster"))
+    return [member["name"] for member in view["members"] if member["lagging"]]
 
 
 def assert_nobody_stepped_aside(cluster: LimpingCluster) -> None:
@@ -67,7 +89,7 @@ def connect(cluster: LimpingCluster, owner: str, node: str) -> Caller:
     ("size", "part", "severity"),
     [
         (3, "in", 0.2),
-        (3, "out", 0.1),
+        long(3, "out", 0.1),
         long(3, "out", 0.3),
         long(3, "in", 0.1),
         long(5, "in", 0.2),
@@ -91,11 +113,28 @@ def test_a_lagging_follower_is_unready_within_5_s_and_ready_within_10_s_of_its_r
         assert (holders.losses, cluster.leader_changes()) == ([], [])
 
 
+@pytest.mark.parametrize("sync_s", [long(1.0), 2.5])
+def test_the_healthy_nodes_show_a_lagging_follower_until_it_has_caught_up(sync_s):
+    with LimpingCluster() as cluster:
+        Writers(cluster, sized(1, 2))
+        slow, healthy = cluster.followers
+        cluster.slow_disk(slow, sync_s)
+        assert cluster.wait(30, lambda: shown_as_lagging(cluster, healthy))
+
+        for node in [healthy, cluster.leader] * 10:
+            cluster.wait(0.2)
+            assert shown_as_lagging(cluster, node) == [slow]
+        cluster.repair(slow)
+
+        assert cluster.wait(15, lambda: not shown_as_lagging(cluster, healthy))
+        assert cluster.is_healthy
+
+
 def test_a_lagging_follower_refuses_acquires_and_moves_its_waiters_but_serves_holders():
     with LimpingCluster() as cluster:
         do = partial(cluster.result, cluster.outside)
         leader, follower = cluster.leader, cluster.followers[0]
-        Writers(cluster)
+        Writers(cluster, sized(2, 4))
         holder, first = connect(cluster, "holder", follower), connect(cluster, "first", follower)
         second = connect(cluster, "second", leader)
         token = do(holder.acquire("door", timeout=60))[1]["token"]
@@ -122,13 +161,14 @@ def test_a_lagging_follower_refuses_acquires_and_moves_its_waiters_but_serves_ho
 
 
 def test_a_lagging_follower_refuses_acquires_while_it_receives_a_snapshot_over_a_new_link():
-    compacting = JournalSection(compact_entries=100, retain_entries=10)
-    with busy_cluster(journal=compacting) as (cluster, _):
+    with busy_cluster(journal=COMPACTING) as (cluster, _):
         follower = cluster.followers[0]
         journal, leader = cluster.engine(follower).journal, cluster.engine(cluster.leader)
+        Writers(cluster, sized(3, 0))
         limp(cluster, [follower], "in", 0.05)
         assert cluster.wait(10, lambda: ever_lagging(cluster))
-        assert cluster.wait(30, lambda: leader.journal.first_index > journal.last_index + 100)
+        gap = COMPACTING.compact_entries
+        assert cluster.wait(30, lambda: leader.journal.first_index > journal.last_index + gap)
 
         leader._wire.reset(cluster.engine(follower).me.id)
         cluster.wait(ASIDE_S_MIN + 3)
@@ -217,6 +257,39 @@ def test_a_slow_leader_hands_over_within_10_s_and_no_lock_is_lost(size, part, se
         assert ever_lagging(cluster) <= {leader}
 
 
+@pytest.mark.parametrize(
+    ("size", "faults"),
+    [
+        (3, "late silent"),
+        (3, "lossy lossy"),
+        long(3, "lossy silent"),
+        long(3, "late lossy"),
+        long(5, "late late silent silent"),
+        long(5, "late lossy silent"),
+    ],
+)
+def test_a_leader_that_reaches_no_majority_promptly_is_replaced_and_no_lock_is_lost(size, faults):
+    with busy_cluster(size) as (cluster, holders):
+        cluster.wait(sized(0, 6))  # then the commands' extensions are due during the handover
+
+        impair_links_of_leader(cluster, faults)
+        assert cluster.wait(10, cluster.leader_changes), "the leader stays"
+        cluster.wait(sized(6, 15))
+
+        assert not holders.losses
+        assert len(cluster.leader_changes()) == 1
+
+
+def test_the_holders_count_the_sigterm_of_a_command_as_a_loss():
+    with LimpingCluster() as cluster:
+        holders = Holders(cluster, command_timeout_s=10)
+
+        cluster.net.cut_off.update(cluster.nodes)
+        cluster.wait(7.5)
+
+        assert [loss.reason for loss in holders.losses] == ["SIGTERM"] * 4
+
+
 def chase_leadership(cluster: LimpingCluster, count: int) -> list[float]:
     """Slow down the disk of each leader in turn, and return the times between their handovers."""
     times = []
@@ -231,10 +304,11 @@ def chase_leadership(cluster: LimpingCluster, count: int) -> list[float]:
 
 @pytest.mark.parametrize("scale", [1 / 3, long(1)])
 def test_pauses_between_handovers_grow_to_a_bound_and_are_reset_after_a_quiet_period(scale):
-    # The short form has a third of each duration, and a bound of twice the quiet period.
+    # The short form has a third of each duration, and a bound of up to twice the quiet period.
     shortened = {name: scale * getattr(handovers, name) for name in ("PAUSE_S_MIN", "QUIET_S")}
-    shortened["PAUSE_S_MAX"] = handovers.PAUSE_S_MAX / 12
-    expected_s = [15, 30, 60, 120, 240, 480, 480] if scale == 1 else [5, 10, 20, 40, 40]
+    shortened["PAUSE_S_MAX"] = handovers.PAUSE_S_MAX / sized(48, 12)
+    shortened_s = sized([5, 10, 10], [5, 10, 20, 40, 40])
+    expected_s = [15, 30, 60, 120, 240, 480, 480] if scale == 1 else shortened_s
     with replaced(handovers, **({} if scale == 1 else shortened)), LimpingCluster() as cluster:
         holders = Holders(cluster, 2)
 
@@ -269,12 +343,40 @@ def test_no_node_steps_aside_if_all_are_equally_slow(size, part, severity):
         nodes = [cluster.leader, *cluster.followers]
 
         limp(cluster, nodes, part, severity)
-        cluster.wait(sized(15, 30))
+        cluster.wait(sized(10, 30))
         for node in nodes:
             cluster.repair(node)
         cluster.wait(3)
 
         assert_nobody_stepped_aside(cluster)
+
+
+@pytest.mark.parametrize(
+    ("size", "faults"),
+    [(3, "silent"), long(3, "lossy"), long(5, "silent silent"), long(5, "silent late")],
+)
+def test_a_minority_that_does_not_hear_a_healthy_leader_cannot_depose_it(size, faults):
+    with busy_cluster(size) as (cluster, holders):
+        term = cluster.engine(cluster.leader)._core.raftCurrentTerm
+
+        impair_links_of_leader(cluster, faults)
+        cluster.wait(sized(8, 30))
+
+        terms = {cluster.engine(node)._core.raftCurrentTerm for node in cluster.nodes}
+        assert terms == {term}, "there was an election"
+        assert not holders.losses
+
+
+@pytest.mark.parametrize(("part", "severity"), [("in", 0.2), long("disk", 0.6)])
+def test_a_deaf_follower_and_one_that_is_slow_itself_do_not_dismiss_the_leader(part, severity):
+    with busy_cluster() as (cluster, _):
+        deaf, slow = cluster.followers
+
+        limp(cluster, [slow], part, severity)
+        cluster.silence_link(cluster.leader, deaf)
+        cluster.wait(sized(8, 20))
+
+        assert cluster.engine(slow).pace._pauses.handovers.count == 0
 
 
 def test_a_single_node_with_a_slow_disk_stays_ready():
@@ -294,7 +396,7 @@ def test_neither_of_the_last_two_of_three_nodes_steps_aside(role, part, severity
         cluster.crash(cluster.followers[0])
 
         limp(cluster, [cluster.leader] if role == "leader" else cluster.followers, part, severity)
-        cluster.wait(sized(12, 25))
+        cluster.wait(sized(8, 25))
 
         assert_nobody_stepped_aside(cluster)
 
@@ -303,21 +405,20 @@ def test_neither_of_the_last_two_of_three_nodes_steps_aside(role, part, severity
 def test_bursts_between_regions_100_ms_apart_make_no_node_step_aside(size):
     with busy_cluster(size, one_way_s=0.1) as (cluster, holders):
         for _ in range(sized(1, 3)):
-            burst = Writers(cluster, sized(100, 300), pause_s=0.01)
+            burst = Writers(cluster, sized(30, 300), pause_s=0.01)
             cluster.wait(2)
             burst.stop()
             cluster.wait(4)
-            assert len(burst.grants) > 100
+            assert len(burst.grants) > sized(30, 100)
 
         assert len(cluster.timeline) == 1
         assert not holders.losses
 
 
 def test_a_follower_that_gets_a_snapshot_over_a_slow_link_affects_no_other_node():
-    compacting = JournalSection(compact_entries=100, retain_entries=10)
-    with busy_cluster(journal=compacting) as (cluster, holders):
+    with busy_cluster(journal=COMPACTING) as (cluster, holders):
         follower = cluster.followers[0]
-        limp(cluster, [follower], "in", 0.5)
+        limp(cluster, [follower], "in", sized(0.25, 0.5))
         last_index = cluster.engine(follower).journal.last_index
         cluster.crash(follower)
         leader_journal = cluster.engine(cluster.leader).journal
@@ -344,8 +445,8 @@ def test_no_node_steps_aside_if_signals_are_missing_as_with_release_0_6_0(
         for node in cluster.nodes:
             if (node == slow) == (silent == "the slow node"):
                 cluster.silence_signals(node)
-        holders = Holders(cluster)
-        Writers(cluster, 6)
+        holders = Holders(cluster, HOLDERS)
+        Writers(cluster, WRITERS)
 
         limp(cluster, [slow], part, severity)
         cluster.wait(sized(8, 15))
@@ -361,7 +462,7 @@ def test_no_node_steps_aside_if_signals_are_missing_as_with_release_0_6_0(
     ("size", "seed"), [(3, 1), *(long(size, seed) for size in (3, 5) for seed in range(2, 5))]
 )
 def test_holders_keep_their_locks_while_one_node_after_another_limps_or_crashes(size, seed):
-    count = sized(2, 4)
+    count = sized(1, 4)
     with LimpingCluster(size, seed=seed) as cluster:
         run = PromiseRun(cluster)
         run.inject_faults(count)
@@ -379,6 +480,8 @@ WAITERS = test_a_lagging_follower_refuses_acquires_and_moves_its_waiters_but_ser
 SLOW_SYNCS = test_a_follower_with_slow_syncs_but_little_lag_stays_ready
 LEADER = test_a_slow_leader_hands_over_within_10_s_and_no_lock_is_lost
 PAUSES = test_pauses_between_handovers_grow_to_a_bound_and_are_reset_after_a_quiet_period
+MIXED = test_a_leader_that_reaches_no_majority_promptly_is_replaced_and_no_lock_is_lost
+DEAF = test_a_minority_that_does_not_hear_a_healthy_leader_cannot_depose_it
 ALL_SLOW = test_no_node_steps_aside_if_all_are_equally_slow
 
 
@@ -392,6 +495,8 @@ ALL_SLOW = test_no_node_steps_aside_if_all_are_equally_slow
         long(planted.places_not_kept, WAITERS, (), "place was not kept"),
         long(planted.slow_syncs_count_as_lag, SLOW_SYNCS, (), "turned unready"),
         long(planted.leader_never_suspected, LEADER, (3, "out", 0.1), "leader stays"),
+        long(planted.deaf_follower_disagrees, MIXED, (3, "late silent"), "leader stays"),
+        long(planted.deaf_follower_dismisses, DEAF, (3, "silent"), "there was an election"),
         long(planted.pauses_not_passed_on, PAUSES, (1 / 3,), "do not grow"),
         long(planted.pauses_unbounded, PAUSES, (1 / 3,), "do not grow"),
         long(planted.pauses_never_reset, PAUSES, (1 / 3,), "not reset"),

@@ -5,8 +5,10 @@ import contextlib
 import itertools
 import math
 from dataclasses import dataclass
+from functools import partial
 
 from gorilla.client import AsyncClient, GorillaError
+from tests.support.promised_timeouts import COMMAND_TIMEOUT_S, TIMEOUT_S, compute_sigterm_lead_s
 from tests.support.virtual.clients import BALANCER
 from tests.support.virtual.limping import LimpingCluster
 
@@ -16,7 +18,7 @@ LOOK_INTERVAL_S = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """A lock that its holder's client reported as lost."""
+    """A lock that its holder's client reported as lost, or whose command would be stopped."""
 
     at: float
     holder: str
@@ -26,24 +28,39 @@ class Loss:
 class Holders:
     """Clients that each hold a lock for good; every second client uses the balancer.
 
+    For every two programs, a further client holds its lock as ``gorilla run`` does, and counts the
+    time of SIGTERM as a loss. Half of these commands have a session, as with ``--owner``.
+
     Attributes:
         losses: The locks that were lost. Their holders acquire them again.
-        margin_s: The shortest time for which a lock was still guaranteed.
+        margin_s: The shortest time for which a program's lock was still guaranteed.
+        command_margin_s: The shortest time that was left until a command's SIGTERM.
 
     """
 
-    def __init__(self, cluster: LimpingCluster, count: int = 8, timeout_s: float = 10.0) -> None:
-        """Start the holders, and advance time until all have their locks."""
+    def __init__(
+        self,
+        cluster: LimpingCluster,
+        count: int = 8,
+        timeout_s: float = TIMEOUT_S,
+        command_timeout_s: float = COMMAND_TIMEOUT_S,
+    ) -> None:
+        """Start ``count`` programs and the commands; advance time until all have their locks."""
         self.losses: list[Loss] = []
-        self.margin_s = math.inf
-        self._cluster, self._timeout_s = cluster, timeout_s
+        self.margin_s = self.command_margin_s = math.inf
+        self._cluster = cluster
+        self._timeout_s, self._command_timeout_s = timeout_s, command_timeout_s
         self._holding: set[str] = set()
-        for number in range(count):
+        kinds = [self._hold] * count + [
+            partial(self._hold_for_command, has_session=number >= count // 4)
+            for number in range(count // 2)
+        ]
+        for number, hold in enumerate(kinds):
             is_balanced = number % 2
             name = f"{'balanced' if is_balanced else 'direct'}-{number}"
             client = cluster.client(name, [BALANCER] if is_balanced else [])
-            cluster.outside.supervise(self._hold(client, name))
-        assert cluster.wait(30, lambda: len(self._holding) == count)
+            cluster.outside.supervise(hold(client, name))
+        assert cluster.wait(30, lambda: len(self._holding) == len(kinds))
 
     async def _hold(self, client: AsyncClient, name: str) -> None:
         for number in itertools.count():
@@ -56,6 +73,22 @@ class Holders:
                 self.margin_s = min(self.margin_s, held.remaining())
                 await asyncio.sleep(LOOK_INTERVAL_S)
             self.losses.append(Loss(self._cluster.now, name, str(held.lost)))
+
+    async def _hold_for_command(self, client: AsyncClient, name: str, *, has_session: bool) -> None:
+        timeout_s = self._command_timeout_s
+        lead_s = compute_sigterm_lead_s(timeout_s)
+        for number in itertools.count():
+            try:
+                scope = await client.session(timeout_s).open() if has_session else client
+                lock = scope.lock(f"{name}-{number}", timeout=None if has_session else timeout_s)
+                held = await lock.acquire()
+            except GorillaError:
+                continue
+            self._holding.add(name)
+            while held.lost is None and held.remaining() > lead_s:
+                self.command_margin_s = min(self.command_margin_s, held.remaining() - lead_s)
+                await asyncio.sleep(LOOK_INTERVAL_S)
+            self.losses.append(Loss(self._cluster.now, name, str(held.lost or "SIGTERM")))
 
 
 class Writers:

@@ -29,6 +29,11 @@ if TYPE_CHECKING:
 
 HEALTHY_SYNC_S: Final = 0.001
 SAMPLE_INTERVAL_S: Final = 0.1
+QUEUE_GROWTH: Final = 0.25
+"""By how many seconds the delay of a congested link grows in each second."""
+RETRANSMISSION_S: Final = 0.2
+"""TCP's shortest retransmission timeout, which doubles with each loss of the same packet."""
+NEVER_S: Final = 1e6
 CLIENTS: Final = "clients"
 """The machine of all clients and of the balancer."""
 
@@ -61,9 +66,12 @@ class LimpingCluster(VirtualCluster):
         self, size: int = 3, *, seed: int = 1, one_way_s: float = 0.0005, **sections: Any
     ) -> None:
         """Prepare ``size`` nodes that are ``one_way_s`` apart; clients are near all of them."""
+        self._usual_one_way_s = one_way_s
+        self._delays: dict[tuple[str, str], Callable[[], float]] = {}
+        """The extra delay in both directions, by a faulty node and its peer."""
         super().__init__(
             [f"n{number + 1}" for number in range(size)],
-            lambda near, far: 0.0005 if CLIENTS in (near, far) else one_way_s,
+            self._draw_one_way_s,
             seed=seed,
             **sections,
         )
@@ -130,6 +138,33 @@ class LimpingCluster(VirtualCluster):
                 assert ends not in self.net.bottlenecks
                 self.net.bottlenecks[ends] = bottleneck
 
+    def delay_link(self, name: str, peer: str, delay_s: float) -> None:
+        """Delay a link more and more, as a queue fills; a jump would look like silence."""
+        began = self.now
+        self._delays[name, peer] = lambda: min(delay_s, QUEUE_GROWTH * (self.now - began))
+
+    def silence_link(self, name: str, peer: str) -> None:
+        """Let nothing pass a link, without breaking its connection."""
+        self._delays[name, peer] = lambda: NEVER_S
+
+    def lose_packets(self, name: str, peer: str, share: float) -> None:
+        """Lose a share of a link's writes. Later writes wait for the retransmission, as in TCP."""
+        rng = self.scheduler.random(f"losses {name} {peer}")
+
+        def draw_delay_s() -> float:
+            delay_s = 0.0
+            while rng.random() < share:
+                delay_s = 2 * delay_s + RETRANSMISSION_S
+            return delay_s
+
+        self._delays[name, peer] = draw_delay_s
+
+    def _draw_one_way_s(self, near: str, far: str) -> float:
+        if CLIENTS in (near, far):
+            return 0.0005
+        delay = self._delays.get((near, far)) or self._delays.get((far, near))
+        return self._usual_one_way_s + (delay() if delay else 0.0)
+
     def silence_signals(self, name: str) -> None:
         """Make a node neither send nor read signals about speed, like release 0.6.0."""
         monitor = self.engine(name).pace
@@ -139,9 +174,10 @@ class LimpingCluster(VirtualCluster):
             self.engine(node).pace.forget_leader()
 
     def repair(self, name: str) -> None:
-        """Give a node's disk, processor and link their usual speed."""
+        """Give a node's disk, processor and links their usual speed."""
         self.slow_processor(name, 0.0)
         self._syncs_s.pop(name, None)
+        self._delays = {ends: delay for ends, delay in self._delays.items() if ends[0] != name}
         if (repaired := self._slow_links.pop(name, None)) is not None:
             links = self.net.bottlenecks.items()
             self.net.bottlenecks = {ends: link for ends, link in links if link is not repaired}

@@ -12,14 +12,13 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
+from tests.support.promised_timeouts import COMMAND_TIMEOUT_S, TIMEOUT_S
 from tests.support.sim.faults.limping import draw_by_magnitude
 from tests.support.virtual.holders import Contenders, Holders, Writers
 from tests.support.virtual.limping import LimpingCluster
 
 LAG_CHECK: Final = "keeps_up"
 """The check of readiness that fails at a lagging node."""
-TIMEOUT_S: Final = 10.0
-"""The shortest lock timeout for which the promise is made."""
 RECOVERY_S: Final = 10.0
 """How soon after a repair or a restart a node must be ready."""
 
@@ -28,6 +27,8 @@ QUIET_S: Final = (0.0, 6.0)
 SYNC_S: Final = (0.05, 5.0)
 LINK_SHARE: Final = (0.01, 0.9)
 """The speed of a slow link, as a share of the traffic that it carried before."""
+DELAY_S: Final = (0.1, 3.0)
+LOSS_SHARE: Final = (0.02, 0.5)
 
 
 @dataclass(slots=True)
@@ -38,17 +39,24 @@ class Episode:
     description: str
     began: float
     ended: float = math.inf
+    affected_peers: tuple[str, ...] = ()
+    """The nodes that may lag because their own link to the faulty leader is worse than others."""
 
 
 class PromiseRun:
     """One run with its faults and checkers."""
 
-    def __init__(self, cluster: LimpingCluster, timeout_s: float = TIMEOUT_S) -> None:
+    def __init__(
+        self,
+        cluster: LimpingCluster,
+        timeout_s: float = TIMEOUT_S,
+        command_timeout_s: float = COMMAND_TIMEOUT_S,
+    ) -> None:
         self.episodes: list[Episode] = []
         self._cluster = cluster
         self._rng = cluster.scheduler.random("faults")
         self._late_recoveries: list[str] = []
-        self.holders = Holders(cluster, timeout_s=timeout_s)
+        self.holders = Holders(cluster, timeout_s=timeout_s, command_timeout_s=command_timeout_s)
         writers = self._rng.choice((0, 2, 6))
         Writers(cluster, writers)
         self._contenders = Contenders(cluster, 3 if writers else 0)
@@ -84,6 +92,11 @@ class PromiseRun:
     def _make_node_limp(self) -> Episode:
         cluster, rng = self._cluster, self._rng
         node, role = self._choose_victim()
+        if rng.random() < 0.3:
+            peers = tuple(peer for peer in cluster.nodes if peer != node)
+            links = ", ".join(f"{peer} {self._impair_link(node, peer)}" for peer in peers)
+            affected = peers if role == "leader" else ()
+            return Episode(node, f"{role} links: {links}", cluster.now, affected_peers=affected)
         if rng.random() < 0.4:
             sync_s = draw_by_magnitude(rng, *SYNC_S)
             cluster.slow_disk(node, sync_s)
@@ -94,6 +107,21 @@ class PromiseRun:
         cluster.slow_link(node, direction, bytes_per_s, with_clients=with_clients)
         link = f"{direction} {bytes_per_s:.0f} bytes/s ({share:.0%})"
         return Episode(node, f"{role} link {link}{' with clients' * with_clients}", cluster.now)
+
+    def _impair_link(self, node: str, peer: str) -> str:
+        """Make a link late, lossy or silent: TCP shares a congested uplink that unevenly."""
+        match self._rng.choice(("late", "lossy", "silent")):
+            case "late":
+                delay_s = draw_by_magnitude(self._rng, *DELAY_S)
+                self._cluster.delay_link(node, peer, delay_s)
+                return f"{delay_s:.2f} s late"
+            case "lossy":
+                share = draw_by_magnitude(self._rng, *LOSS_SHARE)
+                self._cluster.lose_packets(node, peer, share)
+                return f"loses {share:.0%}"
+            case _:
+                self._cluster.silence_link(node, peer)
+                return "silent"
 
     def _end_episode(self, episode: Episode) -> None:
         self._cluster.repair(episode.node)
@@ -123,8 +151,9 @@ class PromiseRun:
     def _false_alarms(self) -> Iterator[str]:
         for status in self._cluster.timeline:
             excused = {
-                episode.node
+                node
                 for episode in self.episodes
+                for node in (episode.node, *episode.affected_peers)
                 if episode.began <= status.at <= episode.ended + RECOVERY_S
             }
             if healthy := sorted(status.failing(LAG_CHECK) - excused):
@@ -151,15 +180,19 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--faults", type=int, default=4, help="how many faults a run has")
     parser.add_argument("--timeout", type=float, default=TIMEOUT_S, help="of the locks (seconds)")
+    parser.add_argument(
+        "--command-timeout", type=float, default=COMMAND_TIMEOUT_S, help="the same for commands"
+    )
     arguments = parser.parse_args()
     broken = 0
     for seed in range(arguments.seed, arguments.seed + arguments.count):
         with LimpingCluster(arguments.nodes, seed=seed) as cluster:
-            run = PromiseRun(cluster, arguments.timeout)
+            run = PromiseRun(cluster, arguments.timeout, arguments.command_timeout)
             run.inject_faults(arguments.faults)
         violations = run.violations()
         broken += bool(violations)
-        verdict = "BROKEN" if violations else f"{run.holders.margin_s:.1f} s to spare"
+        margins = f"{run.holders.margin_s:.1f} s, for commands {run.holders.command_margin_s:.1f} s"
+        verdict = "BROKEN" if violations else f"{margins} to spare"
         print(f"--nodes {arguments.nodes} --seed {seed}: {verdict}", flush=True)
         if arguments.count == 1:
             print(*cluster.timeline, sep="\n")

@@ -7,6 +7,7 @@ from typing import Any
 from gorilla.consensus.pace import handovers, lag
 from gorilla.consensus.pace.handovers import HandoverPauses
 from gorilla.consensus.pace.lag import LagJudge
+from gorilla.consensus.pace.signals import Query, Reply
 from gorilla.consensus.pace.suspicion import LeaderSuspicion
 from gorilla.consensus.raft.pace import PaceMonitor
 from gorilla.service.locks.waits import Waits
@@ -65,6 +66,30 @@ def leader_always_blamed() -> AbstractContextManager[None]:
     return replaced(
         LeaderSuspicion, suspects_leader=lambda self, _now_s, _sync_s: self._delays.lasting > 1
     )
+
+
+def deaf_follower_disagrees() -> AbstractContextManager[None]:
+    """Let a follower that hears no leader block the leader's dismissal, as release 0.7.0."""
+    build_reply = PaceMonitor._build_reply
+
+    def build_reply_as_if_hearing(self: PaceMonitor, query: Query) -> Reply:
+        with replaced(self, _hears_leader=lambda: True):
+            return build_reply(self, query)
+
+    return replaced(PaceMonitor, _build_reply=build_reply_as_if_hearing)
+
+
+def deaf_follower_dismisses() -> AbstractContextManager[None]:
+    """Let a follower that hears no leader dismiss the leader on its own."""
+    sample = PaceMonitor.sample
+
+    def sample_and_dismiss(self: PaceMonitor) -> None:
+        sample(self)
+        if self._core.leader_id is not None and not self._hears_leader():
+            with replaced(PaceMonitor, _quorum=1):
+                self._dismiss_if_majority_agrees(self._real_s)
+
+    return replaced(PaceMonitor, sample=sample_and_dismiss)
 
 
 def pauses_not_passed_on() -> AbstractContextManager[None]:
