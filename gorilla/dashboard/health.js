@@ -75,6 +75,8 @@ const stillWorks = (cluster) => (cluster.holdOff || spareOf(cluster) < 0 ? "" : 
 /** @type {(cluster: ClusterBody) => Alarm | null} */
 function databaseAlarm(cluster) {
   const { snapshots, history, node } = cluster;
+  // A reverted machine stores no snapshots although the database works; its finding has a banner.
+  if (snapshots.laterSnapshot) return null;
   const probe = isHistoryInDoubt(history) ? historyProbe() : null;
   /** @type {[string | number | null | undefined, string][]} */
   const effects = [

@@ -151,6 +151,12 @@ async def test_page_does_not_claim_health_that_the_node_cannot_confirm(url):
         await page.until("n1: It is full.", "#banner")
         assert await page.text("#health.warn")
 
+        failing = {**cluster["snapshots"], "failingSince": "2020-01-01T00:00:00"}
+        await override_response(page, "cluster", snapshots=failing)
+        await page.until("The database has been failing", "#banner")
+        await override_response(page, "cluster", snapshots={**failing, "laterSnapshot": 7})
+        await page.until_gone("The database has been failing", "#banner")
+
         # A leader notices only after a moment that it has lost its majority.
         await override_response(page, "cluster", members=cluster["members"] + gone)
         await page.until("can't reach n2 or n3", "#banner")
