@@ -57,6 +57,13 @@ from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode
 
+CLIENT_CERTIFICATE_SUBJECT: Final = "client certificate"
+
+_CLIENT_CERTIFICATE_REMEDY: Final = (
+    "Issue a new certificate for this client, from a CA that stays valid "
+    "(docs/operations/tls.md#client-certificates)."
+)
+
 
 def run_all_checks(evidence: DoctorEvidence) -> Diagnosis:
     checks = (
@@ -227,7 +234,7 @@ def _check_certificates(evidence: DoctorEvidence) -> Iterator[Finding]:
             )
     if evidence.settings.client_certificate is not None:
         certificate = evidence.settings.client_certificate
-        yield check_certificate("client certificate", certificate, evidence.now)
+        yield check_certificate(CLIENT_CERTIFICATE_SUBJECT, certificate, evidence.now)
 
 
 def _check_server_certificate(
@@ -254,7 +261,11 @@ def check_certificate(subject: str, certificate: CertificateStatus, now: datetim
         return warning_finding(
             CheckCategory.TLS, subject, "The expiry date of its certificate can't be read."
         )
-    return check_certificate_expiry(subject, certificate.chain, now)
+    finding = check_certificate_expiry(subject, certificate.chain, now)
+    if finding.remedy and subject == CLIENT_CERTIFICATE_SUBJECT:
+        # The usual remedy is gorillad init, which renews no client's certificate.
+        return msgspec.structs.replace(finding, remedy=_CLIENT_CERTIFICATE_REMEDY)
+    return finding
 
 
 def _check_reported_certificate(address: AddressProbeResult, now: datetime) -> Iterator[Finding]:

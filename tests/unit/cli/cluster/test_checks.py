@@ -398,6 +398,17 @@ def test_certificate_is_graded_by_the_days_until_it_expires(days, grade):
     ]
 
 
+@pytest.mark.parametrize("is_ca", [False, True])
+def test_ending_client_certificate_is_not_referred_to_init(is_ca):
+    ending = CertificateStatus(chain=(ChainLink(NOW + timedelta(days=2), is_ca=is_ca),))
+    findings = check_endpoints(evidence(node("n1"), client_certificate=ending))
+
+    [remedy] = (finding.remedy for finding in findings if finding.about == "client certificate")
+
+    assert "gorillad init" not in remedy
+    assert "#client-certificates" in remedy
+
+
 @pytest.mark.parametrize(("own_copy_days", "grades"), [(900, ["ok", "bad"]), (2, ["bad"])])
 def test_end_of_a_nodes_copy_of_the_ca_is_reported_once(own_copy_days, grades):
     leaf = ChainLink(NOW + timedelta(days=90))

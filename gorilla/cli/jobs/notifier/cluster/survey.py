@@ -12,7 +12,11 @@ from urllib.parse import urlsplit
 import msgspec
 
 from gorilla.cli.cluster.certificates import fetch_server_certificate, read_certificate_file
-from gorilla.cli.cluster.checks import check_certificate, check_own_token
+from gorilla.cli.cluster.checks import (
+    CLIENT_CERTIFICATE_SUBJECT,
+    check_certificate,
+    check_own_token,
+)
 from gorilla.cli.cluster.evidence import CertificateStatus
 from gorilla.cli.cluster.probe import ENDPOINT_TIMEOUT_S, REQUESTS_PER_ENDPOINT, ParallelMap
 from gorilla.cli.invocation import current_user
@@ -148,7 +152,7 @@ class _Surveyor:
         if self._settings.cert_file is None:
             return None
         status = read_certificate_file(self._settings.cert_file)
-        return self._judge_certificate("client certificate", self._user, status)
+        return self._judge_certificate(CLIENT_CERTIFICATE_SUBJECT, self._user, status)
 
     def _read_balancer_certificate(self, url: str) -> Report | None:
         if not url.startswith("https:"):
