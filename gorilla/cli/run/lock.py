@@ -277,7 +277,6 @@ class JobLockAcquirer:
         if outages is not None:
             client._requester.endpoints.may_warn_of_outage = outages.note_outage  # noqa: SLF001  not for programs
         self._session: HeldSession | None = None
-        self._session_s = 0.0
         self._has_unended_session = False
         self._aborted = threading.Event()
         self._until_s = inf if options.wait is None else now_s() + options.wait
@@ -386,8 +385,6 @@ class JobLockAcquirer:
             )
             self._session = wanted.open()
         try:
-            if self._session is not None:
-                self._session_s = self._session.remaining()
             return self._refresh_lease_and_plan_timing(self._wait_for_lock())
         except BaseException:
             self._has_unended_session |= not _end_session(self._session)
@@ -484,8 +481,8 @@ class JobLockAcquirer:
         granted_s = held_lock.remaining()
         if session is not None and granted_s >= FRESH_LEASE_LEFT_FRACTION_MIN * session.remaining():
             # A session is renewed during the wait for its lock, so the lease length is the
-            # session's initial length, unless a policy ends the lock sooner.
-            granted_s = self._session_s
+            # session's ttl, unless a policy ends the lock sooner.
+            granted_s = float(session._kind.body.ttl)  # noqa: SLF001  only the grant names it
         return granted_s if granted_s < fresh_s else wanted_s
 
     def _wait_for_lock(self) -> HeldLock:
