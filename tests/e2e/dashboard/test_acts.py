@@ -45,7 +45,7 @@ async def test_force_release_from_the_page_affects_only_the_displayed_holder(tmp
             await page.until("Force release…", "#view")
             await press(page, "Force release…")
             told = await page.text(DIALOG)
-            assert "<i>anna</i> loses this lock at once. 1 request is waiting, but" in told
+            assert "<i>anna</i> loses this lock at once. 2 requests are waiting, but" in told
             assert "it may keep working" in told
             assert f"{HOSTILE_NAME} in gorilla" in told
             await check_layout(page, tmp_path, "page-force")
