@@ -168,11 +168,11 @@ class InstallationSite:
         files = {name: self.file(name, "/run/gorillad.pid") for name in self.hosts}
         return {name: file.read_text() for name, file in files.items() if file.exists()}
 
-    def copy_environments(self, source: str, *targets: str) -> None:
+    def copy_environments(self, source: str, *targets: str, home="/srv/gorilla-releases") -> None:
         """Give machines the environments that another has built, which saves pip's time."""
-        for complete in self.file(source, "/srv/gorilla-releases").glob("[0-9]*/complete"):
+        for complete in self.file(source, home).glob("[0-9]*/complete"):
             for target in targets:
-                copy = self.file(target, "/srv/gorilla-releases") / complete.parent.name
+                copy = self.file(target, home) / complete.parent.name
                 if not copy.exists():
                     shutil.copytree(complete.parent, copy, symlinks=True, copy_function=os.link)
 
