@@ -328,7 +328,7 @@ def test_pauses_between_handovers_grow_to_a_bound_and_are_reset_after_a_quiet_pe
     ("size", "part", "severity"),
     [
         (3, "disk", 0.6),
-        (3, "out", 0.15),
+        (3, "out", sized(0.075, 0.15)),
         long(3, "processor", 0.03),
         long(3, "disk", 0.15),
         long(3, "in", 0.2),
