@@ -1,6 +1,7 @@
 #!/bin/sh
-# Replaces the pods that differ from the StatefulSet, each only while all the others are ready, and
-# waits until all are ready. It can be interrupted and run again. Its arguments are kubectl's:
+# Replaces the pods that differ from the StatefulSet, each only while all the others are ready and
+# linked to each other, and waits until all are ready. It can be interrupted and run again. Its
+# arguments are kubectl's:
 #
 #     deploy/kubernetes/update.sh -n locks
 #
@@ -22,6 +23,9 @@ PODS='{{range .items}}{{.metadata.name}} {{.metadata.uid}}
 {{end}}'
 SET='{{.metadata.namespace}} {{.spec.replicas}} {{or .status.availableReplicas 0}}
 {{- " "}}{{.metadata.generation}} {{or .status.observedGeneration 0}} {{.status.updateRevision}}'
+# How the API server's proxy names a pod's API, such as HTTPS:gorilla-0:4000.
+TARGET='{{range .spec.containers}}{{if eq .name "gorilla"}}{{or .readinessProbe.httpGet.scheme "HTTP"}}:
+{{- $.metadata.name}}:{{range .ports}}{{if eq (print .name) "http"}}{{.containerPort}}{{end}}{{end}}{{end}}{{end}}'
 
 # Sets `next` and `next_uid` to the pod whose turn it is, and `obstacle` to what must change first.
 look() {
@@ -55,6 +59,66 @@ END
     fi
 }
 
+# Sets `reports` to a line for each pod, followed by its node's metrics if the node responds.
+read_metrics() {
+    reports='' failure='the nodes have no metrics of their links'
+    while read -r name uid revision state; do
+        target=$(kubectl "$@" get pod "$name" -o go-template="$TARGET" 2>/dev/null </dev/null |
+            tr '[:upper:]' '[:lower:]')
+        path=/api/v1/namespaces/$namespace/pods/${target:-$name}/proxy/metrics
+        if ! metrics=$(kubectl "$@" --request-timeout=5s get --raw "$path" 2>&1 </dev/null); then
+            failure=$metrics
+            metrics=''
+        fi
+        reports="$reports
+pod $name $uid $revision $state
+$metrics"
+    done <<END
+$pods
+END
+}
+
+# Prints the name and uid of an outdated pod without which the others are linked to each other.
+# Readiness proves only a link to the leader. Nodes publish just the number of their links, so the
+# links that the others miss must be those that this pod misses. The chart's hook has the same rule.
+find_dispensable() {
+    printf '%s\n' "$reports" | awk -v wanted="$wanted" '
+        $1 == "pod" { n++; id[n] = $2 " " $3; outdated[n] = $4 != wanted; ready[n] = $5 == "ready" }
+        $1 == "gorilla_raft_peers_connected" { links[n] = $2; responds[n] = 1 }
+        $1 == "gorilla_raft_members" { members[n] = $2 }
+        $1 == "gorilla_raft_has_leader" { has_leader[n] = $2 + 0 }
+        $1 == "gorilla_raft_is_leader" { leads[n] = $2 }
+        function is_dispensable(pod,    other, missing, all_missing, leaders) {
+            for (other = 1; other <= n; other++) {
+                if (other == pod) continue
+                missing = members[other] - 1 - links[other]
+                if (!ready[other] || !has_leader[other] || missing > 1) return 0
+                all_missing += missing
+                leaders += leads[other]
+            }
+            if (!all_missing) return 1
+            return (responds[pod] || !ready[pod]) && all_missing <= n - 1 - links[pod] && leaders
+        }
+        END { for (i = n; i; i--) if (outdated[i] && is_dispensable(i)) { print id[i]; exit } }'
+}
+
+# Sets `next` and `next_uid` to a pod that the majority does not need, or else `obstacle`.
+check_links() {
+    read_metrics "$@"
+    case $reports in *gorilla_raft_peers_connected*) can_check=yes ;; esac
+    if [ "$can_check" = yes ]; then
+        dispensable=$(find_dispensable)
+        [ -n "$dispensable" ] ||
+            obstacle="the pods other than $next are not all linked to each other, or don't respond"
+        next=${dispensable% *} next_uid=${dispensable#* }
+    elif [ -z "$can_check" ]; then
+        echo "update: going on without checking that the nodes are linked to each other. That needs" \
+            "the permission to get pods and pods/proxy, and a route from the API server to the pods:" \
+            "$failure" >&2
+        can_check=no
+    fi
+}
+
 # An eviction, not a deletion: the disruption budget refuses it if another pod has gone meanwhile.
 evict() {
     path=/api/v1/namespaces/$namespace/pods/$next/eviction
@@ -72,13 +136,14 @@ END
     esac
 }
 
-since=$(date +%s) told=''
+since=$(date +%s) told='' can_check=''
 while :; do
     look "$@"
     if [ -z "$obstacle" ] && [ -z "$next" ]; then
         echo "all $replicas pods are up to date and ready"
         exit 0
     fi
+    [ -n "$obstacle" ] || check_links "$@"
     [ -n "$obstacle" ] || evict "$@"
     if [ -z "$obstacle" ]; then
         echo "replacing $next"

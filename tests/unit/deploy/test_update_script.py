@@ -8,12 +8,16 @@ import subprocess
 
 import pytest
 
+from tests.support.deploy.links import LINK_CASES
 from tests.support.tree import ROOT
 
 KUBECTL = """#!/bin/sh
 case $* in
 *"get pods"*) cat pods ;;
 *"get statefulset"*) cat set ;;
+*/proxy/metrics)
+    pod=${6%/proxy/metrics}
+    cat "${pod##*/}" 2>/dev/null || { echo Forbidden >&2; exit 1; } ;;
 *eviction*)
     [ ! -e refusal ] || { cat refusal; exit 1; }
     pod=$(sed -n 's/.*"name": "\\([^"]*\\)".*/\\1/p')
@@ -71,3 +75,32 @@ def test_the_update_stops_before_it_would_take_a_second_pod_down(tmp_path, state
 
     assert (code, found) == (1, evicted)
     assert reason in output
+
+
+@pytest.mark.parametrize("case", LINK_CASES.values(), ids=LINK_CASES)
+def test_a_pod_is_evicted_only_while_the_others_are_linked_to_each_other(tmp_path, case):
+    count = len(case.links)
+    pods = [
+        ("old" if number in case.outdated else "new") + " ready" * (number not in case.unready)
+        for number in map(str, range(count))
+    ]
+    metrics = {
+        f"gorilla-{number}": f"gorilla_raft_peers_connected {links}\ngorilla_raft_members {count}\n"
+        f"gorilla_raft_has_leader 1\ngorilla_raft_is_leader {int(number == case.leader)}\n"
+        for number, links in enumerate(case.links)
+        if links is not None
+    }
+    statefulset = f"locks {count} {count} 2 2 new"
+
+    _, evicted, output = update(tmp_path, pods, set=statefulset, replacement="", **metrics)
+
+    assert evicted == ([] if case.evicted is None else [case.evicted])
+    assert ("not all linked" in output) == (case.evicted is None)
+    assert "without checking" not in output
+
+
+def test_without_the_permission_to_check_links_the_update_says_so_once_and_goes_on(tmp_path):
+    code, evicted, output = update(tmp_path)
+
+    assert (code, evicted) == (0, [2, 1, 0])
+    assert output.count("without checking") == output.count("Forbidden") == 1
