@@ -76,7 +76,8 @@ class ProductionCluster:
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory) -> Iterator[ProductionCluster]:
     directory = tmp_path_factory.mktemp("cluster")
-    [init] = (one.code for one in blocks_of("operations/production", "sh") if " init " in one.code)
+    blocks = blocks_of("operations/production", "sh")
+    init = next(one.code for one in blocks if " init " in one.code)
     without_database = init[init.index("gorillad init ") : init.index("\\\n")]
     made = gorillad(*shlex.split(with_real_hosts(without_database))[1:], directory=directory)
     assert made.code == 0, made.err
@@ -347,6 +348,33 @@ def test_kubernetes_job_reruns_after_a_failure_but_not_after_a_success(server):
     assert stated == [spec["schedule"], spec["timeZone"]]
     assert [one.returncode for one in pods] == [1, 0, 0]
     assert server.ran == [due.isoformat()] * 2
+
+
+def test_kubernetes_job_succeeds_while_paused_and_its_schedule_can_be_ended(server, cluster):
+    [manifest], [leave] = (
+        blocks_of("howto/kubernetes-cronjobs", kind) for kind in ("yaml", "console")
+    )
+    spec = yaml.safe_load(server.adapted(manifest.code).replace("cron/", "cron/paused-"))["spec"]
+    [container] = spec["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    variables = {one["name"]: one["value"] for one in container["env"]}
+    words = container["command"]
+    night = datetime.now(ZoneInfo(spec["timeZone"])) - timedelta(hours=3)
+    due = night.replace(hour=3, minute=0, second=2, microsecond=0)
+    job = shlex.join([*words[:2], f"--started-at={due}", *words[2:]])
+    server.install("backup.sh", "echo failed >> ran; exit 1")
+    assert server.run(job, variables).returncode == 1
+    assert (
+        process("job", "pause", words[2], "--for=2h", "--reason=repair", **cluster.operator).code
+        == 0
+    )
+
+    paused = server.run(job, variables)
+    elsewhere = variables | {"GORILLA_MACHINE": "laptop"}
+    left = server.run(leave.code.removeprefix("$ ").replace("cron/", "cron/paused-"), elsewhere)
+
+    assert (paused.returncode, server.ran) == (0, ["failed"])
+    assert "paused" in paused.stderr
+    assert left.returncode == 0, left.stderr
 
 
 def read_deploy_step(system: str, job: dict[str, str]) -> tuple[str, dict[str, str]]:

@@ -32,7 +32,7 @@ GITLAB_CLAIMS = {
     "runner_id": 1,
 }
 KUBERNETES_CLAIMS = {
-    "iss": "https://kubernetes.default.svc.cluster.local",
+    "iss": "https://oidc.eks.eu-central-1.amazonaws.com/id/EXAMPLE",
     "sub": "system:serviceaccount:shop:backup",
     "kubernetes.io": {"namespace": "shop"},
 }
@@ -94,3 +94,7 @@ def test_a_kubernetes_pod_gets_the_documented_rights(tmp_path):
         f"{mount['mountPath']}/{source['serviceAccountToken']['path']}"
         == KUBERNETES_CREDENTIAL_PATH
     )
+    assert pod["spec"]["containers"][0]["env"] == [
+        {"name": "GORILLA_TOKEN_FILE", "value": KUBERNETES_CREDENTIAL_PATH}
+    ]
+    assert not kubernetes.keys
