@@ -58,15 +58,17 @@ class ControlPlane:
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    def open(self, path: str, patch: object = None, timeout_s: float = CALL_S_MAX) -> HTTPResponse:
+    def open(
+        self, path: str, body: object = None, timeout_s: float = CALL_S_MAX, method: str = "PATCH"
+    ) -> HTTPResponse:
         request = urllib.request.Request(
             self._url + path,
-            None if patch is None else json.dumps(patch).encode(),
+            None if body is None else json.dumps(body).encode(),
             {
                 "Authorization": f"Bearer {self.token}",
-                "Content-Type": "application/merge-patch+json",
+                "Content-Type": f"application/{'merge-patch+' if method == 'PATCH' else ''}json",
             },
-            method="GET" if patch is None else "PATCH",
+            method="GET" if body is None else method,
         )
         return urllib.request.urlopen(request, timeout=timeout_s, context=self._tls)
 
@@ -82,7 +84,7 @@ class ControlPlane:
 
 
 @contextlib.contextmanager
-def _running(directory: Path, name: str, *arguments: str) -> Iterator[None]:
+def running(directory: Path, name: str, *arguments: str) -> Iterator[None]:
     with (directory / f"{name}.log").open("wb") as log:
         process = subprocess.Popen(
             [program(name), *arguments],
@@ -108,12 +110,12 @@ def control_plane(directory: Path) -> Iterator[ControlPlane]:
     plane = ControlPlane(directory, port, authority.ca)
     (directory / "tokens").write_text(f"{plane.token},test,test\n")
     with (
-        _running(
+        running(
             directory, "etcd", f"--listen-client-urls={store}", f"--advertise-client-urls={store}",
             f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
             f"--initial-cluster=default={peer}",
         ),
-        _running(
+        running(
             directory, "kube-apiserver", f"--etcd-servers={store}", f"--secure-port={port}",
             "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24",
@@ -123,7 +125,7 @@ def control_plane(directory: Path) -> Iterator[ControlPlane]:
         ),
     ):  # fmt: skip
         until(plane.is_ready, f"the API server is ready (its log is in {directory})", START_S_MAX)
-        with _running(
+        with running(
             directory, "kube-controller-manager", f"--kubeconfig={plane.config}",
             "--controllers=statefulset,disruption", "--leader-elect=false", "--secure-port=0",
         ):  # fmt: skip
