@@ -208,6 +208,7 @@ def test_a_cluster_grows_with_the_printed_lines_and_shrinks_only_after_the_remov
         operator.run(*re.findall("gorilla cluster add .*", log))
     assert "gorilla cluster add gorilla-4" in upgrade.result()
     assert "has 5 members" in operator.run(ROLLBACK, fails=True)
+    operator.run(ROLLBACK)  # to the running revision, because Helm has left the refused one pending
 
     operator.run(*(f"gorilla cluster remove gorilla-{number} --yes" for number in (4, 3)))
     operator.run(f"{UPGRADE} --set replicas=3")
