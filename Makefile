@@ -209,7 +209,7 @@ ci-long: LONG := 1
 ci-long: programs ## All tests and stress tests, with fixed seeds; RESUME=1 skips what has passed; for more: SEEDS=100 INPUTS=1000000 MINUTES=10 ROUNDS=50 SECONDS=60 CYCLES=10000
 	@$(BIN)/python -m tools.ci_long $(if $(filter-out 0,$(RESUME)),--resume) \
 		SEED=$(or $(SEED),1) $(LONG_SIZES) \
-		lint lint-scripts test-fast-long sim-long sim-mutants $(CHAOS_PARTS) $(SLOW_PARTS) \
+		lint lint-scripts lint-tests test-fast-long sim-long sim-mutants $(CHAOS_PARTS) $(SLOW_PARTS) \
 		test-lowest fuzz test-kill-all test-run-safety \
 		test-lives-long test-client-stress test-client-interrupts test-client-soak
 
@@ -226,7 +226,11 @@ test-new-examples: programs ## Part of test-new-seeds: Hypothesis, Schemathesis 
 
 # Parts of ci-long.
 .PHONY: test-fast-long test-slow-long $(SLOW_PARTS) test-lives-long
-.PHONY: test-chaos-five test-chaos-mixed test-chaos-limping
+.PHONY: lint-tests test-chaos-five test-chaos-mixed test-chaos-limping
+# These tests read other test files as text, so RESUME=1 must repeat them after any edit.
+lint-tests: deps
+	$(PYTEST) tests/test_tidy.py tests/unit/client/test_behaviours.py tests/unit/consensus/test_hazards.py
+
 test-fast-long: deps
 	GORILLA_TEST_YEARS=$(or $(SEEDS),4) $(PYTEST) --long $(FAST_TESTS)
 

@@ -11,10 +11,11 @@ from tests.support.tree import ROOT
 
 pytestmark = [pytest.mark.integration, pytest.mark.needs("git")]
 
-PARTS = ["first", "sized", "last"]
+PARTS = ["lint", "sized", "last"]
 MAKEFILE = """
-first sized last:
+lint sized last:
 \t@echo $@ >>ran; $(if $(filter sized,$@),: $(SIZE);) [ ! -e $@.edits ] || echo edit >>source
+\t@echo '{"tests/test_$@.py::test_one": "passed"}' >>$$TEST_OUTCOMES_FILE
 \t@[ ! -e $@.fails ]
 """
 
@@ -25,6 +26,7 @@ class Checkout:
         (path / "Makefile").write_text(MAKEFILE)
         (path / ".gitignore").write_text("ran\n*.fails\n*.edits\n.ci_long_cache\n")
         (path / "source").write_text("text")
+        (path / "tests").mkdir()
         subprocess.run(["git", "init", "-q", path], check=True)
 
     def run(self, *arguments, **variables):
@@ -39,7 +41,7 @@ class Checkout:
             timeout=60,
             check=False,
         )
-        results = re.findall(r"(?m)^(?!all)\S+ +\d:\d\d:\d\d  (.*)$", done.stdout)
+        results = re.findall(r"(?m)^(?!all)\S+ +\d:\d\d:\d\d  (.*?) +1 passed$", done.stdout)
         return done.returncode, (self.path / "ran").read_text().split(), results
 
 
@@ -68,6 +70,36 @@ def test_resuming_repeats_the_parts_whose_size_files_or_test_options_have_change
     (checkout.path / "source").write_text("edited")
     assert checkout.run("--resume", "SIZE=2")[:2] == (0, PARTS)
     assert checkout.run("--resume", "SIZE=2", PYTEST_ADDOPTS="-k few")[:2] == (0, PARTS)
+
+
+@pytest.mark.parametrize(
+    ("other_source", "repeated"),
+    [
+        ("from tests.test_sized import helper", ["lint", "last"]),
+        ("from tests.test_last import helper", PARTS),
+        ("from tests import (\n    other,\n    test_last,\n)", PARTS),
+        ("def later():\n    import tests.test_last", PARTS),
+    ],
+)
+def test_an_edited_test_file_repeats_only_lint_and_its_part_unless_it_is_imported(
+    checkout, other_source, repeated
+):
+    (checkout.path / "other.py").write_text(other_source)
+    (checkout.path / "tests/test_last.py").write_text("def test_one(): pass")
+    checkout.run()
+
+    (checkout.path / "tests/test_last.py").write_text("def test_one(): assert True")
+
+    assert checkout.run("--resume")[:2] == (0, repeated)
+
+
+def test_a_new_test_file_or_the_first_test_of_a_file_repeats_every_part(checkout):
+    (checkout.path / "tests/test_empty.py").touch()
+    checkout.run()
+
+    for name in ("tests/test_new.py", "tests/test_empty.py"):
+        (checkout.path / name).write_text("def test_one(): pass")
+        assert checkout.run("--resume")[:2] == (0, PARTS)
 
 
 def test_an_edit_during_the_run_outdates_the_parts_before_it(checkout):

@@ -82,7 +82,7 @@ def try_client(python: Path, directory: Path) -> None:
 
 def try_server(python: Path, directory: Path) -> None:
     install(python, "--quiet", *(pin for pin in pinned() if pin.split("=")[0] in TEST_PACKAGES))
-    run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *SERVER_TESTS)
+    run(python, "-m", "pytest", "-q", "--progress", "-p", "no:cacheprovider", *SERVER_TESTS)
 
 
 def install(python: Path, *arguments: str | Path) -> None:
