@@ -56,9 +56,10 @@ def nodes(cluster: Nodes):
 
 
 @pytest.fixture(autouse=True)
-def slow_round_trips_are_healthy(monkeypatch):
+def slow_round_trips_and_syncs_are_healthy(monkeypatch):
     """On a busy machine, the doctor would rightly warn of them."""
     monkeypatch.setattr(checks, "ROUND_TRIP_S_MAX", 60.0)
+    monkeypatch.setattr("gorilla.diagnosis.checks.FSYNC_MEAN_S_MAX", 60.0)
 
 
 def all_endpoints(nodes):
