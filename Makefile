@@ -20,13 +20,14 @@ WITH_PROGRAMS := PATH="$$($(BIN)/python -m tools.programs --path)"
 # more of them run in parallel; the tests of one file share their cluster.
 PROCESSORS := $(shell getconf _NPROCESSORS_ONLN)
 WORKERS ?= $(if $(filter 1 2,$(PROCESSORS)),6,8)
+BASIC_WORKERS := $(if $(filter 1 2,$(PROCESSORS)),4,$(WORKERS))
 ON_ALL_PROCESSORS := -n $(shell expr $(PROCESSORS) + 1) --dist worksteal
 FAST_TESTS := $(ON_ALL_PROCESSORS) tests/test_tidy.py tests/unit tests/simulation
 # By default, xdist starts the files with the fewest tests last, and the slowest are among those.
 # Tests that run make themselves must not inherit the options of this one.
-SLOW_TESTS := MAKEFLAGS= $(PYTEST) -n $(WORKERS) --dist loadfile --no-loadscope-reorder
-# The parts of ci. The last one takes the remaining tests, so that a new folder is never left out.
-CI_PARTS := ci-lint ci-unit ci-cluster ci-clients ci-operations
+TESTS_BY_FILE := MAKEFLAGS= $(PYTEST) --dist loadfile --no-loadscope-reorder
+SLOW_TESTS := $(TESTS_BY_FILE) -n $(WORKERS)
+CI_PARTS := ci-lint test ci-rest
 CI_CLUSTER := tests/simulation $(addprefix tests/e2e/,api daemon faults) \
 	$(addprefix tests/integration/,api consensus identity storage)
 CI_CLIENTS := $(addprefix tests/e2e/,conformance cli client go javascript) \
@@ -63,8 +64,15 @@ run: $(RUNTIME_STAMP) ## Start three nodes (and a PostgreSQL, if none is configu
 	@$(BIN)/python -m tools.install.postgresql $(SETTINGS)
 	@$(BIN)/gorillad up $(SETTINGS)
 
+# Collecting once compiles the tests for all workers. The run that follows reports its errors.
+.PHONY: test
+test: deps ## The unit tests, the simulations, and the main features on real nodes and PostgreSQL
+	@$(BIN)/python -m tools.install.programs postgresql
+	@$(BIN)/pytest --collect-only tests --part basic >/dev/null 2>&1 || :
+	$(TESTS_BY_FILE) -n $(BASIC_WORKERS) tests --part basic
+
 .PHONY: check
-check: deps ## Lint and the fast tests, which need no other program
+check: deps ## Lint, the unit tests and the simulations
 	@$(MAKE) -j2 lint test-fast
 
 .PHONY: ci
@@ -109,28 +117,33 @@ help: ## List all commands
 		/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo
 
-##@ The parts of make ci
+##@ The parts of make ci, besides make test
 
 .PHONY: ci-lint
 ci-lint: programs ## Part of ci: lint and lint-scripts
 	@$(MAKE) -j2 --keep-going lint lint-scripts
 
-# Collecting once compiles the tests for all workers. The run that follows reports its errors.
-.PHONY: ci-unit
-ci-unit: deps ## Part of ci: the unit tests
+.PHONY: ci-rest
+ci-rest: programs ## Part of ci: all its tests that make test leaves out
 	@$(BIN)/pytest --collect-only >/dev/null 2>&1 || :
+	$(SLOW_TESTS) tests --part rest
+
+##@ The tests of make ci, by subject
+
+.PHONY: ci-unit
+ci-unit: deps ## The unit tests
 	$(PYTEST) $(ON_ALL_PROCESSORS) $(CI_UNIT)
 
 .PHONY: ci-cluster
-ci-cluster: programs ## Part of ci: consensus, storage, the API and faults, simulated and real
+ci-cluster: programs ## Consensus, storage, the API and faults, simulated and real
 	$(SLOW_TESTS) $(CI_CLUSTER)
 
 .PHONY: ci-clients
-ci-clients: programs ## Part of ci: the clients, the command line and cron
+ci-clients: programs ## The clients, the command line and cron
 	$(SLOW_TESTS) $(CI_CLIENTS)
 
 .PHONY: ci-operations
-ci-operations: programs ## Part of ci: installation, upgrades, recovery, the web page and the manual
+ci-operations: programs ## Installation, upgrades, recovery, the web page and the manual
 	$(SLOW_TESTS) tests $(addprefix --ignore=,$(CI_UNIT) $(CI_CLUSTER) $(CI_CLIENTS))
 
 ##@ Other selections of checks and tests
@@ -450,7 +463,7 @@ lock: deps ## Resolve the dependencies again and write deploy/lock/; ONLY="a b" 
 
 .PHONY: overview
 overview: ## List the commands that you need first
-	@for first in run ci check clean help; do $(MAKE) help | grep "^  make $$first "; done
+	@for first in run test ci check clean help; do $(MAKE) help | grep "^  make $$first "; done
 
 $(RUNTIME_STAMP): $(INSTALLED_FROM)
 	@deploy/deps.sh $(VENV) deploy/lock/runtime.txt

@@ -1,4 +1,4 @@
-"""Pytest setup: the environment, the options ``--long`` and ``--progress``, required programs."""
+"""Pytest setup: the environment, our options, and the programs that tests require."""
 
 import gc
 import os
@@ -16,6 +16,9 @@ environment.standardise()
 
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the tests of `make ci-long`, too")
+    parser.addoption(
+        "--part", choices=["basic", "rest"], help="run the tests of `make test`, or all others"
+    )
     parser.addoption("--progress", action="store_true", help="print progress and failures at once")
 
 
@@ -40,12 +43,21 @@ def pytest_configure(config):
     seeds.seed_hypothesis()
 
 
+def pytest_ignore_collect(collection_path, config):
+    if config.getoption("--part") == "basic" and not selection.may_have_basic_tests(
+        collection_path
+    ):
+        return True
+    return None  # False would overrule pytest's own reasons to ignore a path
+
+
 @pytest.hookimpl(tryfirst=True)  # so that -k does not affect the in_turn selection
 def pytest_collection_modifyitems(config, items):
-    if not config.getoption("--long"):
-        left_out = selection.left_out(items)
-        config.hook.pytest_deselected(items=list(left_out))
-        items[:] = [one for one in items if one not in left_out]
+    left_out = set() if config.getoption("--long") else selection.left_out(items)
+    if part := config.getoption("--part"):
+        left_out |= {one for one in items if selection.is_basic(one) != (part == "basic")}
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [one for one in items if one not in left_out]
     selection.move_longest_files_to_front(items)
 
 
@@ -55,6 +67,7 @@ def pytest_collection_finish():
 
 
 def pytest_runtest_setup(item):
+    needs.is_basic_test_running = selection.is_basic(item)
     for mark in item.iter_markers("needs"):
         for name in mark.args:
             needs.program(name)

@@ -14,6 +14,9 @@ from tools.programs import PROGRAMS, find
 STRICT = "GORILLA_TEST_STRICT"
 """Set by ``.ci/run``, where everything is available: a test that lacks something then fails."""
 
+is_basic_test_running = False
+"""A test of ``make test`` gets no program, so that a machine that has it reveals the need too."""
+
 
 def lacks(what: str, remedy: str) -> NoReturn:
     if os.environ.get(STRICT):
@@ -23,10 +26,17 @@ def lacks(what: str, remedy: str) -> NoReturn:
 
 def program(name: str) -> str:
     """Return the path of a program of ``tools/programs.py``."""
+    if is_basic_test_running:
+        pytest.fail(f'make test has no {name}: mark this test with needs("{name}")')
     wanted = PROGRAMS[name]
     how = f"Debian: apt-get install {wanted.debian}" if wanted.debian else "make programs"
     how = "make programs LONG=1" if wanted.is_long else how
     return find(name) or lacks(name, f"install it ({how})")
+
+
+def case_for(name: str) -> object:
+    """Return a program's name as a case for ``parametrize`` that needs the program."""
+    return pytest.param(name, marks=pytest.mark.needs(name))
 
 
 def summary(skipped: Iterable[pytest.TestReport]) -> Iterator[str]:

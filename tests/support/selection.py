@@ -1,20 +1,58 @@
-"""What ``make ci`` leaves to ``make ci-long`` (``pytest --long``): repetitions and large sizes.
+"""Which tests belong to ``make test``, to ``make ci``, and to ``make ci-long`` (``pytest --long``).
 
+``make ci`` leaves repetitions and large sizes to ``make ci-long``.
 ``@pytest.mark.long`` leaves out a test. ``@pytest.mark.in_turn("shell")`` runs each case with one
 value of that parameter, and the next case with the next value. :func:`sized` makes a test smaller.
 """
 
+import functools
 import os
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import TypeVar
 
 import pytest
 
+from tests.support.tree import ROOT
+
 SHORT = "GORILLA_TEST_SHORT"
 """Set by pytest without ``--long``. Stress tests and benchmarks outside pytest run in full."""
 
+BASIC_PATHS = [
+    ROOT / "tests" / path
+    for path in (
+        "test_tidy.py",
+        "unit",
+        "simulation",
+        "integration/api/test_documented.py",
+        "integration/client/test_api.py",
+        "integration/client/test_waiting.py",
+        "integration/consensus/test_peer_network.py",
+        "integration/storage/test_migrations.py",
+        "integration/storage/test_snapshots.py",
+        "e2e/api/test_every_node.py",  # the documented API on three nodes
+        "e2e/cli/test_run.py",
+        "e2e/cli/test_snapshot.py",  # in PostgreSQL
+        "e2e/client/test_faults.py",  # the Python client, while nodes are killed
+        "e2e/operations/test_membership.py",
+    )
+]
+"""``make test`` runs the tests in these paths, except those that are marked ``needs``."""
+
 T = TypeVar("T")
+
+
+@functools.cache
+def may_have_basic_tests(path: Path) -> bool:
+    """Return whether ``make test`` has to collect a file or folder."""
+    return any(path.is_relative_to(one) or one.is_relative_to(path) for one in BASIC_PATHS)
+
+
+def is_basic(item: pytest.Item) -> bool:
+    """Return whether a test belongs to ``make test``."""
+    is_marked = any(mark.name in {"needs", "long"} for mark in item.iter_markers())
+    return may_have_basic_tests(item.path) and not is_marked
 
 
 def sized(short: T, long: T) -> T:

@@ -13,7 +13,7 @@ WORDS = (
 )  # fmt: skip
 
 
-@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+@pytest.mark.parametrize("shell", [*map(needs.case_for, ["bash", "zsh", "fish"])])
 def test_every_shell_parses_a_quoted_word_back_to_the_original_text(shell, tmp_path):
     done = subprocess.run(
         [needs.program(shell), "-c", shell_join("printf", "%s\\0", *WORDS)],

@@ -30,7 +30,12 @@ SKIPPED_CASES_BY_BALANCER = {
     NGINX: SINGLE_NODE_CASES | {"paths_that_can_not_be_decoded_are_refused"},
 }
 ENTRY_POINTS = [
-    pytest.param(case, way, id=f"{case.__name__}-{getattr(way, 'program', way)}")
+    pytest.param(
+        case,
+        way,
+        id=f"{case.__name__}-{getattr(way, 'program', way)}",
+        marks=[pytest.mark.needs(way.program)] if isinstance(way, Shipped) else [],
+    )
     for case in CASES
     for way in (*NAMES, HAPROXY, NGINX)
     if case.__name__ not in SKIPPED_CASES_BY_BALANCER.get(way, ())
@@ -71,6 +76,7 @@ async def test_each_documented_case_passes_at_every_node_and_through_the_balance
         await case(session, url)
 
 
+@pytest.mark.needs("haproxy", "nginx")
 @pytest.mark.parametrize("way", [HAPROXY, NGINX], ids=lambda shipped: shipped.program)
 def test_load_balancer_serves_the_web_pages_but_not_the_metrics(url):
     with urllib.request.urlopen(f"{url}/", timeout=CALL_S_MAX) as page:

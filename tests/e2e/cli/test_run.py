@@ -324,6 +324,7 @@ def test_a_lease_that_is_too_short_to_end_the_command_in_time_is_refused(gorilla
     assert not (gorilla.directory / "ran").exists()
 
 
+@pytest.mark.needs("setsid")
 def test_ctrl_c_ends_the_command_and_the_calling_script(gorilla):
     script = '"$0" -m gorilla.cli run keys -- sh -c "echo ready; exec sleep 60"; echo went on'
     terminal = Terminal(

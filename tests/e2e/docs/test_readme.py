@@ -61,7 +61,7 @@ def follow(commands: list[tuple[str, str]], cluster: LocalCluster, home: Path) -
 def test_readme_examples_print_the_documented_output(tmp_path):
     start, *before, after = blocks_of("../README", "console")
     [program] = blocks_of("../README", "python")
-    assert re.findall(r"(?m)^\$ (make \w+)", start.code) == ["make run", "make check", "make ci"]
+    assert re.findall(r"(?m)^\$ (make \w+)", start.code) == ["make run", "make test"]
     assert after.heading == "Kill a node"
     assert "--no-wait" in before[0].code
     (tmp_path / ".venv").mkdir()

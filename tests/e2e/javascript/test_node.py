@@ -23,7 +23,7 @@ from tests.support.selection import sized
 from tests.support.tree import ROOT
 from tools.javascript.__main__ import TOOLS, install
 
-pytestmark = [pytest.mark.e2e, pytest.mark.needs("node", "npm")]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("node", "npm"), pytest.mark.starts_first]
 
 HERE = Path(__file__).parent
 NAMES = re.findall(r'(?m)^test\("([^"]+)"', (HERE / "gorilla.test.mjs").read_text(encoding="utf-8"))

@@ -64,7 +64,7 @@ def plain_environment(**changes):
 def test_make_without_a_target_lists_the_main_targets(tree):
     listed = re.findall(r"(?m)^  make (\S+) +\S", make(tree).stdout)
 
-    assert listed == ["run", "ci", "check", "clean", "help"]
+    assert listed == ["run", "test", "ci", "check", "clean", "help"]
 
 
 def test_make_help_describes_every_target(tree):
@@ -77,17 +77,35 @@ def test_make_help_describes_every_target(tree):
         assert re.search(rf"(?m)^  make {re.escape(target)} +\S", listed), target
 
 
-def test_make_help_begins_with_the_ten_targets_that_people_need(tree):
+def test_make_help_begins_with_the_few_targets_that_people_need(tree):
     first_group = make(tree, "help").stdout.strip().partition("\n\n")[0]
 
     listed = re.findall(r"(?m)^  make (\S+)", first_group)
 
-    assert (len(listed), listed[:3]) == (10, ["run", "check", "ci"])
+    assert (len(listed), listed[:4]) == (11, ["run", "test", "check", "ci"])
 
 
-def test_every_test_file_is_in_exactly_one_part_of_make_ci(tree):
+def test_make_ci_runs_make_test_and_then_all_other_tests(tree):
     parts = make(tree, "--dry-run", "ci").stdout.partition("tools.parts")[2].split()
-    commands = make(tree, "--dry-run", *parts).stdout.splitlines()
+
+    commands = make(tree, "--dry-run", *parts).stdout
+
+    assert "test" in parts
+    assert re.findall(r"pytest -q .* -n \d+ (.*)", commands) == [
+        "tests --part basic",
+        "tests --part rest",
+    ]
+
+
+def test_make_test_installs_no_program_but_postgresql(tree):
+    commands = make(tree, "--dry-run", "test").stdout
+
+    assert re.findall(r"tools\.install.*", commands) == ["tools.install.programs postgresql"]
+
+
+def test_every_test_file_belongs_to_exactly_one_subject(tree):
+    subjects = ("ci-unit", "ci-cluster", "ci-clients", "ci-operations")
+    commands = make(tree, "--dry-run", *subjects).stdout.splitlines()
     files = {path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py")}
 
     def list_files(command, prefix):

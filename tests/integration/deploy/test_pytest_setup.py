@@ -1,4 +1,4 @@
-"""Our pytest setup repeats its examples unless it is given a seed, and starts long files first."""
+"""Our pytest setup: the seed of the examples, the order of the files, and the parts of make ci."""
 
 import os
 import subprocess
@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.selection import BASIC_PATHS
 from tests.support.tree import ROOT
 
 pytestmark = pytest.mark.integration
@@ -49,6 +50,19 @@ def test_the_examples_of_a_long_run_depend_only_on_the_seed(tmp_path):
     assert list_examples("test_unrelated.py") == fixed
     assert list_examples(seed="7") == searched
     assert searched != fixed
+
+
+def test_each_test_is_in_one_part_and_the_basic_part_needs_no_program():
+    def collect(*options: str) -> list[str]:
+        command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "tests/e2e/api"]
+        printed = subprocess.check_output([*command, *options], cwd=ROOT, text=True)
+        return [line for line in printed.splitlines() if "::" in line]
+
+    basic, rest = collect("--part=basic"), collect("--part=rest")
+
+    assert sorted(basic + rest) == sorted(collect())
+    assert all("test_every_node.py" in test and "haproxy" not in test for test in basic)
+    assert [path for path in BASIC_PATHS if not path.exists()] == []
 
 
 def test_a_marked_file_starts_first_and_keeps_its_order(tmp_path):

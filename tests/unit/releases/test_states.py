@@ -97,6 +97,7 @@ def test_log_of_an_earlier_release_replays_to_the_same_state(version, tmp_path_f
     fail_if(find_replay_difference(version, tmp_path_factory))
 
 
+@pytest.mark.needs("git")
 def test_a_changed_rule_is_reported_with_its_entry_and_outcome(monkeypatch, tmp_path_factory):
     released_build(NEWEST, tmp_path_factory)  # skips the test without the git history
     monkeypatch.setattr(held_locks, "_NOT_FOUND", Done())

@@ -14,6 +14,8 @@ from tests.support.cli.guarded import LOST, beating, beats, is_alive
 from tests.support.cli.terminals import CTRL_C, CTRL_Z, Terminal
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.needs("setsid", "bash")
+
 INTERRUPTED = 130
 
 COUNTS_INTERRUPTS = r"""

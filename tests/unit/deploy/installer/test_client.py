@@ -11,6 +11,8 @@ import pytest
 from tests.support.deploy.installer_machine import USER
 from tests.support.network.tls import make_certificate
 
+pytestmark = pytest.mark.needs("openssl")
+
 
 @pytest.fixture(autouse=True)
 def folder(here, members, tmp_path):

@@ -174,6 +174,7 @@ def test_a_checker_that_fails_without_a_verdict_is_no_problem(programs):
     assert "crontab -n could not check the syntax" in found.text
 
 
+@pytest.mark.needs("cc")
 def test_cronies_checker_can_seek_in_its_input_and_its_refusal_counts(programs):
     compile_cronie_checker(programs / "crontab", refused="7 ")
 
@@ -184,6 +185,7 @@ def test_cronies_checker_can_seek_in_its_input_and_its_refusal_counts(programs):
     assert "crontab -T refuses the crontab: bad minute" in refusal.text
 
 
+@pytest.mark.needs("cc")
 def test_a_checker_that_refuses_even_a_trivial_crontab_is_not_trusted(programs):
     compile_cronie_checker(programs / "crontab", refused="")
 

@@ -10,7 +10,7 @@ from gorilla.cli.crontab.reading.lines import Cron, parse_crontab
 from gorilla.cli.crontab.reading.shell_words import parse_shell_line
 from gorilla.cli.terminal.tables import render_view
 from tests.support.cli.cron_model import read_command
-from tests.support.needs import program
+from tests.support.needs import case_for, program
 
 DAILY = "@daily "
 
@@ -49,7 +49,7 @@ def list_kinds(text, cron=Cron.DEBIAN):
     return [(doubt.line, doubt.kind) for doubt in doubts]
 
 
-@pytest.fixture(params=["sh", "bash"])
+@pytest.fixture(params=["sh", case_for("bash")])
 def shell(request):
     return "/bin/sh" if request.param == "sh" else str(program("bash"))
 

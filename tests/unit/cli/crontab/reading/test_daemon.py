@@ -44,6 +44,7 @@ def bare_environment(monkeypatch):
         ("supercronic", "supercronic-linux-amd64", True, "supercronic"),
     ],
 )
+@pytest.mark.needs("setsid")
 def test_the_daemon_is_identified_by_its_program(file, title, has_zones, cron, tmp_path):
     stand_in = Path(shutil.copy(needs.program("setsid"), tmp_path / file))
     with stand_in.open("ab") as program:
