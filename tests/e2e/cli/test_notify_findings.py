@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from gorilla.cli.failures import ExitCode
+from gorilla.cli.jobs import notify
 from gorilla.cli.jobs.notifier.checks import name_lock
 from gorilla.cli.jobs.notifier.cluster import reporter, survey
 from gorilla.cli.jobs.notifier.destinations import Webhook
@@ -111,6 +112,31 @@ def test_two_machines_report_a_members_expiring_certificate_once(team):
     assert message["topic"] != team.job_message["topic"]
     assert "Why: Its certificate ends in 20 days" in message["text"]
     assert team.check(minutes=7 * 1_440, machine="b") == [f"still {EXPIRING}"]
+
+
+def test_a_nodes_certificate_at_another_address_is_no_second_finding(team, nodes):
+    """The other address is like a balancer that passes TLS through, and has chosen n2."""
+    team.environment["GORILLA_ENDPOINTS"] = nodes.url("n2").replace("127.0.0.1", "localhost")
+    assert team.check() + team.check() == [EXPIRING]
+
+
+def test_a_running_notifier_outlives_a_half_written_ca_file(team, made, monkeypatch):
+    ca_file, codes = team.directory / "ca.pem", []
+
+    def run_rounds(_out, run_round, _interval_s):
+        for content in (made.ca.read_text(), "-----BEGIN", made.ca.read_text()):
+            ca_file.write_text(content)
+            team.now += timedelta(minutes=10)
+            codes.append(run_round())
+
+    monkeypatch.setattr(notify, "_repeat", run_rounds)
+    ca_file.write_text(made.ca.read_text())
+    team.environment["GORILLA_CA_FILE"] = str(ca_file)
+    ran = team.run("--every", "60")
+
+    assert codes == [ExitCode.OK] * 3
+    assert "findings did not finish: ca_file" in ran.err
+    assert [one["event"] for one in team.receiver.take()] == ["findings"]
 
 
 def test_an_option_turns_the_findings_off(team):

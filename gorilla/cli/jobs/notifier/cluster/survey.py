@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial
 from http import HTTPStatus
 from typing import Final, NamedTuple, TypeVar
@@ -22,7 +22,7 @@ from gorilla.cli.cluster.probe import ENDPOINT_TIMEOUT_S, REQUESTS_PER_ENDPOINT,
 from gorilla.cli.invocation import current_user
 from gorilla.client.calls import Call, access, cluster
 from gorilla.client.core.ports import AttemptFailed, Io, run_now
-from gorilla.client.errors import GorillaError
+from gorilla.client.errors import GorillaError, Unavailable
 from gorilla.client.provenance import read_machine_name
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
@@ -62,9 +62,17 @@ class Survey(NamedTuple):
 
 
 def survey_cluster(settings: ClientSettings, now: datetime) -> Survey | None:
-    """Return None if no endpoint knows the members. A source that fails has no report."""
-    with closing(BlockingIo(settings)) as io:
-        return _Surveyor(settings, wrap_io_with_tokens(io, settings), now).survey()
+    """Return None if no endpoint knows the members. A source that fails has no report.
+
+    Raises:
+        Unavailable: A TLS file can't be used, as in the middle of its renewal.
+
+    """
+    try:
+        with closing(BlockingIo(settings)) as io:
+            return _Surveyor(settings, wrap_io_with_tokens(io, settings), now).survey()
+    except ValueError as error:
+        raise Unavailable(str(error)) from error
 
 
 def choose_member_url(address: str, endpoints: Sequence[str], *, has_tls: bool) -> str | None:
@@ -109,16 +117,16 @@ class _Surveyor:
         view = views[best_url]
         addresses = {member.http for member in view.members}
         balancers = [url for url in views if urlsplit(url).netloc not in addresses]
-        reports = _gather(
-            [
-                *(partial(self._read_node, url) for url in views),
-                *(partial(self._read_balancer_certificate, url) for url in balancers),
-                partial(self._read_own_token, best_url),
-                self._read_own_certificate,
-            ]
-        )
+        requests: list[Callable[[], Report | None]] = [
+            *(partial(self._read_node, url) for url in views),
+            *(partial(self._read_balancer_certificate, url) for url in balancers),
+            partial(self._read_own_token, best_url),
+            self._read_own_certificate,
+        ]
+        reports = _gather(requests)
         urls = self._list_urls_of_unread_members(view, reports, balancers)
         reports += _gather(partial(self._read_node, url) for url in urls)
+        reports = [one for one in reports if not _repeats_a_nodes_expiry(one, reports)]
         return Survey(view.name, [member.name for member in view.members], reports)
 
     def _list_urls_of_unread_members(
@@ -188,6 +196,23 @@ def _gather(requests: Iterable[Callable[[], _T | None]]) -> list[_T]:
     while running.left and (left_s := deadline_s - time.monotonic()) > 0:
         running.wait(left_s)
     return [result for result in running.found if result is not None]
+
+
+def _repeats_a_nodes_expiry(report: Report, reports: Sequence[Report]) -> bool:
+    """Return whether a balancer has shown a certificate whose expiry a node reports itself.
+
+    A balancer that passes TLS through shows the certificate of whichever node it chooses, so its
+    finding would begin and end again and again. A node's finding has the date only in its text.
+    """
+    is_about_server = any(
+        one.check == CheckCategory.TLS and one.about != CLIENT_CERTIFICATE_SUBJECT
+        for one in report.findings
+    )
+    if report.expires_at_s is None or not is_about_server:
+        return False
+    date = f"{datetime.fromtimestamp(report.expires_at_s, UTC):%Y-%m-%d %H:%M}"
+    nodes = (one for one in reports if one.expires_at_s is None)
+    return any(date in finding.text for node in nodes for finding in node.findings)
 
 
 def _needs_attention(finding: Finding) -> bool:
