@@ -76,7 +76,7 @@ class Releases:
 
     def _build(self, python: str) -> Path:
         # An upgrade of the system points the link python3 to a Python that lacks our packages.
-        python = os.path.realpath(shutil.which(python) or python)
+        python = _find_interpreter(python)
         # An environment can't be moved, so it is built in place.
         release = self.home / f"{self._offered}-python{run(python, '-V').split()[1]}"
         for built in (*sorted(self.home.glob(f"{release.name}-*"), reverse=True), release):
@@ -151,6 +151,11 @@ class Releases:
             self.link.unlink()
         self._previous.unlink(missing_ok=True)
         self.remove_unused(None)
+
+
+def _find_interpreter(python: str) -> str:
+    """Ask Python for its real path, because the command may be a version manager's shim."""
+    return os.path.realpath(run(python, "-I", "-c", "import sys; print(sys.executable)").strip())
 
 
 def _can_start(release: Path) -> bool:

@@ -59,6 +59,7 @@ case "$*" in
     [ ! -e {root}/during-check-config ] || sh {root}/during-check-config || exit
     ! grep -H INVALID "$PWD/env" ;;
 *"import gorilla") ;;
+*sys.executable*) echo "$0" ;;
 *) exec {python} "$@" ;;
 esac
 """

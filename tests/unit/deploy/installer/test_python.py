@@ -49,6 +49,16 @@ def test_environment_keeps_its_interpreter_when_python3_changes(here, switch, mo
     assert (release / "pyvenv.cfg").read_text() == f"{here.root}/bin/python3.11\n"
 
 
+def test_version_managers_shim_leads_to_its_interpreter(here, switch, monkeypatch):
+    interpreter, manager = copy_python(here, "python3.11"), here.root / "bin/manager"
+    manager.write_text(f'#!/bin/sh\n[ "${{0##*/}}" = python3 ] && exec {interpreter} "$@"\n')
+    manager.chmod(0o755)
+    (here.root / "bin/python3").symlink_to(manager)
+    monkeypatch.setenv("PYTHON", "python3")
+
+    assert (switch() / "pyvenv.cfg").read_text() == f"{interpreter}\n"
+
+
 def test_removed_python_is_explained_and_repaired_even_with_the_same_version(switch):
     broken = switch()
     (broken / "bin/python").unlink()
