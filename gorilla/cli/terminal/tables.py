@@ -25,7 +25,7 @@ _PROSE_AFTER_OPTION_PATTERN: Final = r"(?:[A-Za-z][A-Za-z']*|\d)(?! --)(?:[.,:;)
 """Matches a plain word or a digit that punctuation or more prose follows."""
 _COMMAND_START_PATTERN: Final = (
     r"(?<![^\s(`])(?:(?:gorillad?|chmod|chown|curl|export|kill|pip|uv) \S|GRANT |CREATE )"
-    r"|/gorilla (?:cron|job|run|--)|crontab (?:- <|-r &&)"
+    r"|/gorilla (?:cron|job|run|--)|crontab (?:- <|-r &&)|(?<=: )cd \S"
     r"|^-?(?:@[a-z]+|[\d*][\d*/,~-]* +[\d*][\d*/,~-]*) |(?<=Write: )\S"
     rf"|(?<![^\s(`])--[a-z-]+ (?!{_PROSE_AFTER_OPTION_PATTERN})\S"
 )

@@ -7,7 +7,7 @@ that compare values or set variables are executed.
 import re
 import subprocess
 from collections.abc import Sequence
-from itertools import pairwise, takewhile
+from itertools import chain, pairwise, takewhile
 from typing import Final, NamedTuple
 
 from gorilla.cli.crontab.reading.job_names import SHELL_PATTERN
@@ -25,7 +25,9 @@ _TEST_TIMEOUT_S: Final = 60.0
 
 _TESTING_PATTERN: Final = r"\[\[?|test|expr|case|date|[ef]?grep"
 _SETTING_PATTERN: Final = r"|export|cd"
-_SUBSTITUTION_PATTERN: Final = r"\(\([^()`]*\)\)|\(([^()`]*)\)|`([^()`]*)`"
+_ARITHMETIC_PATTERN: Final = r"\(\([^()`]*\)\)|(?<![\w$<>])\([\d\s$#*/%+|-]+\)"
+"""Matches ``((...))``, or a group of numbers like ``(60 * 60)``."""
+_SUBSTITUTION_PATTERN: Final = rf"{_ARITHMETIC_PATTERN}|\(([^()`]*)\)|`([^()`]*)`"
 """Matches the innermost arithmetic, or the innermost substitution and its commands."""
 _CALCULATION_PATTERN: Final = (
     r"\s*(?:\w+=\S*\s+)*(?:\S*/)?(?:date|expr|n?cal|echo|awk|cut|grep|tail|tr)(?:\s.*)?"
@@ -99,20 +101,28 @@ def _find_date_test(line: str) -> _DateTest | None:
     if guard is None:
         return None
     settings = [
-        _quote_words(line, command)
+        command
         for command in commands[: guard.start]
         if _is_harmless(line, command, _SETTING_PATTERN)
     ]
-    # As in `DAY=$(date +%d); [ $DAY = 01 ]`.
-    variables = re.findall(r"(\w+)=\S*\bdate\b", "\n".join(settings))
-    date_pattern = rf"\b(?:{'|'.join(['date', *variables])})\b"
+    date_pattern = _build_date_pattern(line, settings)
     read_test = _read_case if commands[guard.start].program == "case" else _read_condition
     test = read_test(line, commands, guard, date_pattern)
     if test is None:
         return None
-    script = "\n".join([*settings, test.script])
+    script = "\n".join([*(_quote_words(line, command) for command in settings), test.script])
     # A test of the due time has the same result in a repeated run.
     return None if DUE_AT_VARIABLE in script else test._replace(script=script)
+
+
+def _build_date_pattern(line: str, settings: _Commands) -> str:
+    """Match ``date`` and the variables that are computed from it, as in ``DAY=$(date +%d)``."""
+    pattern = r"\bdate\b"
+    for word in chain.from_iterable(command.words for command in settings):
+        name, _, value = line[word.start : word.end].partition("=")
+        if name.isidentifier() and re.search(pattern, value):
+            pattern += rf"|\b{name}\b"
+    return pattern
 
 
 def _read_condition(

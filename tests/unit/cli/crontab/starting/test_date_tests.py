@@ -4,7 +4,8 @@ import subprocess
 
 import pytest
 
-from gorilla.cli.crontab.starting._date_tests import find_skipped_work
+from gorilla.cli.crontab.starting._date_tests import build_skip_error, find_skipped_work
+from gorilla.cli.terminal.tables import render_view
 
 NEVER, ALWAYS = '[ "$(date +%d)" = 32 ]', "[ `date +%d` -le 31 ]"
 WORK = "touch worked"
@@ -37,6 +38,10 @@ def _in_empty_directory(tmp_path, monkeypatch):
         f"[ $(TZ=UTC-24 /bin/date +%d) = 32 ] && {WORK}",
         f"[ $(expr $(date +%s) % 2) = 2 ] && {WORK}",
         f"[ $(($(date +%s) % 2)) = 2 ] && {WORK}",
+        f"[ $(( ($(date +%s) / (60 * 60)) % 2 )) = 2 ] && {WORK}",
+        f"DAY=$(TZ=UTC date +%d); [ $DAY = 32 ] && {WORK}",
+        f"NOW=$(date +%s); export ODD=$((NOW % 2)); [ $ODD = 2 ] && {WORK}",
+        f"date +%d | grep -qE '(32|33)' && {WORK}",
         f"date +%d | grep -q 32 && {WORK}",
         f"case $(date +%d) in 32|33) {WORK};; *) exit 0;; esac",
         f"case $(date +%d) in ??) ;; *) {WORK};; esac",
@@ -67,6 +72,7 @@ def test_skipped_work_is_found_without_doing_it_and_the_proposed_command_does_it
         f'[ "$({WORK} $(date +%F))" ] && ls',
         f'[ "$(date; {WORK})" = 1 ] && ls',
         f'[ "$(echo $(date); {WORK})" = 1 ] && ls',
+        f'[ "$(date; ($(echo {WORK})))" = 1 ] && ls',
         f"{WORK} $(date +%F) | grep -q error && ls",
         f"RESULT=`{WORK}`; {ALWAYS} && ls",
         "echo 'unclosed",
@@ -75,3 +81,10 @@ def test_skipped_work_is_found_without_doing_it_and_the_proposed_command_does_it
 def test_other_lines_are_not_refused_and_none_of_their_work_runs_without_the_lock(line, tmp_path):
     assert find_skipped_work(["/bin/sh", "-c", line]) is None
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_terminal_keeps_the_proposed_command_on_one_line_with_its_directory():
+    command = "cd /srv/shop && gorilla run invoices -- ./invoices"
+    error = build_skip_error("invoices", f"type: {command}")
+
+    assert render_view(str(error), 80)[-1] == command
