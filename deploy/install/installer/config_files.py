@@ -23,6 +23,9 @@ BOTH_CAS_FILE: Final = "ca-both.pem"
 CERTIFICATE_FILES: Final = frozenset({"ca.pem", "node.pem", "node.key"})
 """A running node rereads these; any other file takes a restart."""
 
+_FIRST_UNIT_DIGEST: Final = b"184afb331a0eabe9575bf9430c366e9e75205ba23fa22b9a560b0f9eb1fd6162"
+"""The digest of the unit of 0.3.0, a release that recorded no digests."""
+
 _NOT_INSTALLED: Final = frozenset(
     {"install.sh", "installer.zip", RUNTIME_LOCK_FILE, BUILD_LOCK_FILE, WHEELHOUSE, BOTH_CAS_FILE}
 )
@@ -62,7 +65,8 @@ class ConfigFiles:
         return unit if name == unit.name else self._machine.config / name
 
     def _last_digest(self, name: str) -> bytes:
-        return (read_if_present(self._record / name) or b"").strip()
+        unrecorded = _FIRST_UNIT_DIGEST if name == self._machine.unit.name else b""
+        return (read_if_present(self._record / name) or unrecorded).strip()
 
     @contextlib.contextmanager
     def staged(self) -> Iterator[Path]:

@@ -47,6 +47,8 @@ SECRET_BYTES: Final = 32
 STORED_BYTES_MAX: Final = 32 << 20
 """Maximum size of a file that is held in memory; Gorilla's wheel is the largest."""
 
+_FIRST_UNIT_DIGEST: Final = "184afb331a0eabe9575bf9430c366e9e75205ba23fa22b9a560b0f9eb1fd6162"
+"""The digest of the unit of 0.3.0, a release that recorded no digests."""
 _DIGESTS_FILE: Final = "generated.json"
 _SHARED_FILE_PATTERN: Final = re.compile(r"cluster\.toml|cluster\.secret(\.previous)?")
 _ENV_TEMPLATE: Final = b"GORILLA_NODE=\nGORILLA_NODE_DATA_DIR=/var/lib/gorilla\n"
@@ -225,7 +227,7 @@ class ClusterDirectory:
         for name, content in self._stored.items():
             if name == "README.md" or not (name in generated_files or name in self._digests):
                 continue
-            is_recorded = sha256(content).hexdigest() == self._digests.get(name)
+            is_recorded = sha256(content).hexdigest() == self._digests.get(name, _FIRST_UNIT_DIGEST)
             # The last step of a CA rotation copies the new ca.pem into the client's folder.
             is_recorded |= name == f"{CLIENT_FOLDER}/ca.pem" and content == self._stored["ca.pem"]
             if not is_recorded and content != generated_files.get(name):

@@ -527,18 +527,14 @@ def test_adding_a_member_requires_the_same_external_ca(made, capsys):
     assert names_in("own/n4/node.pem") == {"n4", "10.0.0.4", "locks.example"}
 
 
-def test_unit_is_still_that_of_0_3_0(made):
-    """That release recorded no digests, so any other unit in its files looks like a manual edit."""
-    digest = sha256((made / "n1/gorillad.service").read_bytes()).hexdigest()
-
-    assert digest == "184afb331a0eabe9575bf9430c366e9e75205ba23fa22b9a560b0f9eb1fd6162"
-
-
 def test_refresh_upgrades_a_0_3_0_directory_unless_the_node_configurations_differ(made, capsys):
     old = r"README.md|ca\.(pem|key)|operator.token|env|node\..*|gorillad.service|cluster\..*"
     for path in contents(made):
         if not re.fullmatch(old, path.name) or (path.parent == made and path.stem == "cluster"):
             path.unlink()
+    (made / "n1/gorillad.service").write_bytes(
+        (ROOT / "tests/released/gorillad-0.3.0.service").read_bytes()
+    )
     text, key = (made / "n2/cluster.toml").read_text(), (made / "n2/node.key").read_text()
     (made / "n2/cluster.toml").write_text(f"{text}# only here\n")
 

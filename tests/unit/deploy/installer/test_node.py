@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.tree import ROOT
 from tests.support.waiting import until
 
 RESTART = ["stop", "daemon-reload", "enable", "start"]
@@ -614,3 +615,12 @@ def test_selinux_remedy_covers_the_real_directory_of_all_releases(here, install,
     assert " " not in rule[-1]
     paths = (home, f"{home}/9.0.0/bin/gorillad", f"{home}-other")
     assert [bool(re.fullmatch(rule[-1], path)) for path in paths] == [True, True, False]
+
+
+def test_unrecorded_unit_of_0_3_0_is_no_manual_edit(here, running, install):
+    (here.root / "srv/gorilla-releases/installed/gorillad.service").unlink()
+    here.machine.unit.write_bytes((ROOT / "tests/released/gorillad-0.3.0.service").read_bytes())
+
+    install()
+
+    assert here.machine.unit.read_text() == "gorillad.service"
