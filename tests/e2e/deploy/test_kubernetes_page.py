@@ -127,7 +127,7 @@ def database() -> Iterator[str]:
         with EmbeddedPostgres(directory, settings=settings) as server:
             for path in (directory, directory / "socket", *directory.glob("socket/.s.*")):
                 os.chown(path, -1, os.getgid())
-                path.chmod(0o770)
+                path.chmod(path.stat().st_mode | 0o070)
             yield server.url()
 
 
