@@ -89,7 +89,7 @@ def connect(cluster: LimpingCluster, owner: str, node: str) -> Caller:
     ("size", "part", "severity"),
     [
         (3, "in", 0.2),
-        long(3, "out", 0.1),
+        (3, "out", sized(0.05, 0.1)),
         long(3, "out", 0.3),
         long(3, "in", 0.1),
         long(5, "in", 0.2),
@@ -101,6 +101,9 @@ def test_a_lagging_follower_is_unready_within_5_s_and_ready_within_10_s_of_its_r
 ):
     with busy_cluster(size) as (cluster, holders):
         follower = cluster.followers[0]
+        if part == "out":
+            # A share of less traffic is so slow that each packet delays the queries by 2 s.
+            Writers(cluster, sized(4, 0))
 
         limp(cluster, [follower], part, severity)
         assert cluster.wait(5, lambda: follower in cluster.unready), "the follower stays ready"
