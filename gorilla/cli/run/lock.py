@@ -21,6 +21,8 @@ from gorilla.cli.terminal.notices import (
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client, HeldGroup, HeldLock, HeldSession, LockOptions
 from gorilla.client.core.clock import now_s
+from gorilla.client.core.extension import lock_timeouts
+from gorilla.client.core.grant_warnings import grant_length_s
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import extract_instance_id
 from gorilla.client.core.ports import run_now
@@ -55,6 +57,7 @@ if TYPE_CHECKING:
     from gorilla.cli.run.outage_messages import OutageMessages
     from gorilla.client.core.start_queue import QueuedStart
     from gorilla.client.recurrence import Recurrence
+    from gorilla.wire.sessions import SessionStateBody
 
 DUE_AT_VARIABLE: Final = "GORILLA_DUE_AT"
 CHECKPOINT_VARIABLES: Final = (
@@ -471,18 +474,14 @@ class JobLockAcquirer:
         """Extend the lease if it is no longer fresh, and return its length in seconds."""
         wanted_s = self._options.timeout
         fresh_s = max(FRESH_LEASE_LEFT_FRACTION_MIN * wanted_s, wanted_s - FRESH_LEASE_AGE_S_MAX)
-        session = self._session
-        if session is None and held_lock.remaining() < fresh_s:
-            try:
-                held_lock.extend()
-            except Unavailable as error:  # Unavailable would claim that nothing was done
-                detail = f"{held_lock.resource!r} was granted, but could not be extended: {error}"
-                raise OutcomeUnknown(detail, error.refusal, error.attempts) from error
-        granted_s = held_lock.remaining()
-        if session is not None and granted_s >= FRESH_LEASE_LEFT_FRACTION_MIN * session.remaining():
-            # A session is renewed during the wait for its lock, so the lease length is the
-            # session's ttl, unless a policy ends the lock sooner.
-            granted_s = float(session._kind.body.ttl)  # noqa: SLF001  only the grant names it
+        try:
+            if self._session is None:
+                granted_s = _refresh_own_lease(held_lock, fresh_s)
+            else:
+                granted_s = _find_lease_length_in_session(held_lock, self._session)
+        except Unavailable as error:  # Unavailable would claim that nothing was done
+            detail = f"{held_lock.resource!r} was granted, but could not be extended: {error}"
+            raise OutcomeUnknown(detail, error.refusal, error.attempts) from error
         return granted_s if granted_s < fresh_s else wanted_s
 
     def _wait_for_lock(self) -> HeldLock:
@@ -536,6 +535,30 @@ class JobLockAcquirer:
             reason=options.reason,
             on_lost=self._on_lost,
         ) | cast("LockOptions", options.once)
+
+
+def _refresh_own_lease(held_lock: HeldLock, fresh_s: float) -> float:
+    """Extend a lease that has less than ``fresh_s`` left, and return its length in seconds."""
+    if held_lock.remaining() < fresh_s:
+        held_lock.extend()
+        # A slow response may have left too little of the new lease to start the command.
+        run_now(held_lock._extend_if_due())  # noqa: SLF001  not for programs
+    locks = held_lock._kind.locks  # noqa: SLF001  only the responses name the length
+    return max(held_lock.remaining(), min(map(grant_length_s, locks)))
+
+
+def _find_lease_length_in_session(held_lock: HeldLock, session: HeldSession) -> float:
+    """Return the session's ttl, or the lock's remaining seconds if a policy ends it sooner."""
+    if held_lock.remaining() < FRESH_LEASE_LEFT_FRACTION_MIN * session.remaining():
+        # The session may only have been confirmed later, so compare both in one response.
+        sent_s = now_s()
+        state = cast("SessionStateBody", run_now(session._fetch_status()))  # noqa: SLF001  not for programs
+        held_lock._confirm_lease_from_session(lock_timeouts(state), sent_s)  # noqa: SLF001  not for programs
+        held_lock.check()
+        left_s = min(lock.timeout for lock in state.locks)
+        if left_s < FRESH_LEASE_LEFT_FRACTION_MIN * state.remaining:
+            return left_s
+    return float(session._kind.body.ttl)  # noqa: SLF001  only the grant names it
 
 
 def _compute_termination_timing(timeout_s: float, kill_after_s: float | None) -> TerminationTiming:

@@ -44,7 +44,7 @@ class ShortGrantWarnings:
         least_s = requested_s * (1 - SHORT_GRANT_TOLERANCE_FRACTION) - SHORT_GRANT_TOLERANCE_S
         if left_s >= least_s or name in self._warned:
             return
-        given_s = max(left_s, min(map(_grant_length_s, locks), default=0.0))
+        given_s = max(left_s, min(map(grant_length_s, locks), default=0.0))
         if given_s >= least_s:
             return
         with self._mutex:
@@ -107,7 +107,7 @@ def warn_if_start_is_doubtful(
         requester.endpoints.show_warning(f"{warning} {doubt}" if doubt else warning)
 
 
-def _grant_length_s(lock: LockBody) -> float:
+def grant_length_s(lock: LockBody) -> float:
     """Return the full length of a grant (seconds); older nodes report only whole seconds."""
     if lock.expire_at_ms and lock.updated_at_ms:
         return (lock.expire_at_ms - lock.updated_at_ms) / 1_000
