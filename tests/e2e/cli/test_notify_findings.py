@@ -6,13 +6,15 @@ import ssl
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from cryptography.hazmat.primitives import serialization
 
 from gorilla.cli.failures import ExitCode
 from gorilla.cli.jobs import notify
 from gorilla.cli.jobs.notifier.checks import name_lock
 from gorilla.cli.jobs.notifier.cluster import reporter, survey
 from gorilla.cli.jobs.notifier.destinations import Webhook
-from gorilla.client import Client
+from gorilla.client import Client, Unavailable
+from gorilla.client.settings import ClientSettings
 from tests.support.cli.invoking import gorilla
 from tests.support.cli.webhooks import receiving
 from tests.support.cluster.nodes import Nodes
@@ -137,6 +139,24 @@ def test_a_running_notifier_outlives_a_half_written_ca_file(team, made, monkeypa
     assert codes == [ExitCode.OK] * 3
     assert "findings did not finish: ca_file" in ran.err
     assert [one["event"] for one in team.receiver.take()] == ["findings"]
+
+
+def test_a_survey_never_asks_for_the_password_of_a_key(made, monkeypatch):
+    cert, key = made.issue("protected")
+    key.write_bytes(
+        serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
+            serialization.Encoding.PEM,
+            serialization.PrivateFormat.PKCS8,
+            serialization.BestAvailableEncryption(b"password"),
+        )
+    )
+    monkeypatch.setattr("os.isatty", lambda _: True)
+    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", lambda *_: pytest.fail("it prompts"))
+    endpoints = ("https://127.0.0.1:1",)
+    settings = ClientSettings(endpoints=endpoints, cert_file=str(cert), key_file=str(key))
+
+    with pytest.raises(Unavailable, match="password"):
+        survey.survey_cluster(settings, datetime.now(UTC))
 
 
 def test_an_option_turns_the_findings_off(team):

@@ -30,6 +30,7 @@ from gorilla.client.transports.tokens import wrap_io_with_tokens
 from gorilla.diagnosis.findings import CheckCategory, Finding
 from gorilla.diagnosis.problems import has_loaded_state
 from gorilla.values.addresses import Address
+from gorilla.values.pem import read_pem_key
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.findings import FindingBody, FindingsBody
 
@@ -69,6 +70,9 @@ def survey_cluster(settings: ClientSettings, now: datetime) -> Survey | None:
 
     """
     try:
+        if settings.cert_file is not None:
+            # This refuses an encrypted key, whose prompt would hold up the checks of the jobs.
+            read_pem_key(settings.key_file or settings.cert_file)
         with closing(BlockingIo(settings)) as io:
             return _Surveyor(settings, wrap_io_with_tokens(io, settings), now).survey()
     except ValueError as error:
