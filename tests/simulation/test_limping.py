@@ -418,6 +418,19 @@ def test_bursts_between_regions_100_ms_apart_make_no_node_step_aside(size):
         assert not holders.losses
 
 
+def test_reads_succeed_although_their_confirmation_takes_longer_than_the_time_to_resend():
+    """A lock in a session is lost unless its holder can read the session."""
+    with LimpingCluster() as cluster:
+        for follower in cluster.followers:
+            cluster.delay_link(cluster.leader, follower, 0.28)
+        cluster.wait(2)
+
+        for node in cluster.nodes:
+            read = connect(cluster, "reader", node).ask("GET", "/api/v1/locks/door")
+            assert cluster.result(cluster.outside, read)[0] == 200
+        assert not cluster.leader_changes()
+
+
 def test_a_follower_that_gets_a_snapshot_over_a_slow_link_affects_no_other_node():
     with busy_cluster(journal=COMPACTING) as (cluster, holders):
         follower = cluster.followers[0]

@@ -93,18 +93,25 @@ class _PendingRead(msgspec.Struct):
 
 
 class PendingReads:
-    """One node's pending reads: each waits until the leader's read index is applied locally."""
+    """One node's pending reads: each waits until the leader's read index is applied locally.
+
+    A response confirms every read that began before its request was sent. So a late response still
+    counts, and a later request makes up for one that was lost.
+    """
 
     def __init__(self, first_number: int) -> None:
         """Start request numbers at a random value, so that stale responses don't match."""
         self._unsent: list[_PendingRead] = []
-        self._sent: dict[int, tuple[float, list[_PendingRead]]] = {}
+        self._sent: dict[int, list[_PendingRead]] = {}
+        """By the number of their first request."""
+        self._last_sent_at = 0.0
+        self._is_resend_due = False
         self._confirmed: list[tuple[ReadPoint, _PendingRead]] = []
         self._number = first_number
 
     def add(self, done: OnReadPoint, deadline: float) -> None:
         """Queue a read that times out at ``deadline`` (this node's monotonic clock, seconds)."""
-        sent = sum(len(requests) for _, requests in self._sent.values())
+        sent = sum(len(requests) for requests in self._sent.values())
         count = len(self._unsent) + sent + len(self._confirmed)
         if count >= PENDING_READS_MAX:
             done(None)
@@ -113,8 +120,8 @@ class PendingReads:
 
     @property
     def has_unsent(self) -> bool:
-        """Whether any reads have not been sent to the leader yet."""
-        return bool(self._unsent)
+        """Whether any reads have yet to be sent to the leader, or to be sent again."""
+        return bool(self._unsent or (self._is_resend_due and self._sent))
 
     @property
     def has_pending(self) -> bool:
@@ -124,24 +131,27 @@ class PendingReads:
     def mark_sent(self, now: float) -> int:
         """Mark all unsent reads as sent, and return the request number that they share."""
         self._number += 1
-        self._sent[self._number] = (now, self._unsent)
-        self._unsent = []
+        if self._unsent:
+            self._sent[self._number], self._unsent = self._unsent, []
+        self._last_sent_at, self._is_resend_due = now, False
         return self._number
 
     def record_response(self, number: int, point: ReadPoint | None) -> None:
         """Process the leader's response; if ``point`` is None, queue the reads again."""
-        _, requests = self._sent.pop(number, (0.0, []))
+        if number > self._number:  # the request of an earlier process
+            return
+        answered = [first for first in self._sent if first <= number]
+        requests = [request for first in answered for request in self._sent.pop(first)]
         if point is None:
             self._unsent.extend(requests)
         else:
             self._confirmed.extend((point, request) for request in requests)
 
     def requeue(self, now: float, *, everything: bool) -> None:
-        """Requeue reads unanswered for :data:`READ_RESEND_S`, or all after a change of leader."""
-        for number, (at, requests) in list(self._sent.items()):
-            if everything or now - at > READ_RESEND_S:
-                del self._sent[number]
-                self._unsent.extend(requests)
+        """Ask again after :data:`READ_RESEND_S`, or requeue all reads after a change of leader."""
+        self._is_resend_due = now - self._last_sent_at > READ_RESEND_S
+        if everything:
+            self.record_response(self._number, None)
 
     def complete_applied(self, applied: int) -> None:
         """Complete every confirmed read whose index has been applied on this node."""
@@ -161,7 +171,7 @@ class PendingReads:
             return [request for request in requests if request.deadline > now]
 
         self._unsent = keep(self._unsent)
-        self._sent = {n: (at, kept) for n, (at, r) in self._sent.items() if (kept := keep(r))}
+        self._sent = {n: kept for n, r in self._sent.items() if (kept := keep(r))}
         late.extend(request for _, request in self._confirmed if request.deadline <= now)
         self._confirmed = [pair for pair in self._confirmed if pair[1].deadline > now]
         for request in late:

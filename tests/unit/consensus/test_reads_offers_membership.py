@@ -1,6 +1,7 @@
 """Read rounds, the leader's queue of batches, and the membership derived from the log."""
 
 import msgspec
+import pytest
 
 from gorilla.consensus.codec import LogCodec, MemberNode
 from gorilla.consensus.raft.membership import (
@@ -142,16 +143,34 @@ def test_a_confirmed_read_waits_until_its_index_is_applied_locally():
 def test_an_unanswered_read_is_resent_and_fails_at_its_deadline():
     points, reads = [], PendingReads(5)
     reads.add(points.append, deadline=2.0)
-    first = reads.mark_sent(1.0)
+    reads.mark_sent(1.0)
     reads.requeue(1.0 + READ_RESEND_S / 2, everything=False)
     assert not reads.has_unsent
     reads.requeue(1.1 + READ_RESEND_S, everything=False)
     assert reads.has_unsent
-    reads.record_response(first, ReadPoint(1, 1))
-    assert points == []
+    reads.mark_sent(1.1 + READ_RESEND_S)
+    assert not reads.has_unsent
     reads.expire(2.0)
     assert points == [None]
     assert not reads.has_pending
+
+
+@pytest.mark.parametrize(
+    ("number", "expected"), [(5, []), (6, [1.0]), (7, [1.0, 2.0]), (8, [1.0, 2.0]), (9, [])]
+)
+def test_a_response_confirms_exactly_the_reads_that_began_before_its_request(number, expected):
+    confirmed, reads = [], PendingReads(5)
+    for now in (1.0, 2.0):
+        reads.add(lambda _, began=now: confirmed.append(began), deadline=9.0)
+        reads.mark_sent(now)
+        reads.requeue(now + 1, everything=False)
+    assert reads.mark_sent(3.0) == 8
+    reads.add(confirmed.append, deadline=9.0)
+
+    reads.record_response(number, ReadPoint(7, 50))
+    reads.complete_applied(7)
+
+    assert confirmed == expected
 
 
 def test_the_total_of_sent_and_unsent_pending_reads_is_bounded():
