@@ -370,16 +370,27 @@ def test_a_minority_that_does_not_hear_a_healthy_leader_cannot_depose_it(size, f
         assert not holders.losses
 
 
-@pytest.mark.parametrize(("part", "severity"), [("in", 0.2), long("disk", 0.6)])
-def test_a_deaf_follower_and_one_that_is_slow_itself_do_not_dismiss_the_leader(part, severity):
+def test_a_deaf_follower_and_one_with_a_slow_disk_do_not_dismiss_the_leader():
     with busy_cluster() as (cluster, _):
         deaf, slow = cluster.followers
 
-        limp(cluster, [slow], part, severity)
+        cluster.slow_disk(slow, 0.6)
         cluster.silence_link(cluster.leader, deaf)
         cluster.wait(sized(8, 20))
 
         assert cluster.engine(slow).pace._pauses.handovers.count == 0
+
+
+def test_a_deaf_follower_and_one_with_a_slow_downlink_cost_no_lock():
+    """They may dismiss the leader, because a slow downlink looks like a late leader."""
+    with busy_cluster() as (cluster, holders):
+        deaf, slow = cluster.followers
+
+        limp(cluster, [slow], "in", 0.2)
+        cluster.silence_link(cluster.leader, deaf)
+        cluster.wait(sized(12, 20))
+
+        assert not holders.losses
 
 
 def test_a_single_node_with_a_slow_disk_stays_ready():
