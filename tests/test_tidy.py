@@ -327,6 +327,6 @@ def test_membership_page_documents_every_refusal_reason():
 def test_the_list_of_complexity_exceptions_only_shrinks():
     listed = json.loads(text_of(ROOT / "complexipy-snapshot.json"))
 
-    assert sum(len(file["functions"]) for file in listed) == 67, (
+    assert sum(len(file["functions"]) for file in listed) == 65, (
         "if make lint has removed an exception, lower this figure; never raise it"
     )
