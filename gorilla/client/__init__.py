@@ -51,8 +51,8 @@ _NAMES_BY_MODULE = {
         "LockStateBody QueueBody ReleaseRequestBody RunBody WaiterBody"
     ),
     "wire.cluster": (
-        "AccessHealthBody CertificateHealthBody CheckBody ClusterBody HandoverBody HealthBody "
-        "HistoryHealthBody LeaderBody MemberBody PaceBody ReadyBody SnapshotBody "
+        "AccessHealthBody CertificateHealthBody ChainLinkBody CheckBody ClusterBody HandoverBody "
+        "HealthBody HistoryHealthBody LeaderBody MemberBody PaceBody ReadyBody SnapshotBody "
         "SnapshotHealthBody SnapshotListBody"
     ),
     "wire.events": (

@@ -99,6 +99,7 @@ from gorilla.wire.bodies import (
 from gorilla.wire.cluster import (
     AccessHealthBody,
     CertificateHealthBody,
+    ChainLinkBody,
     CheckBody,
     ClusterBody,
     HandoverBody,
@@ -215,6 +216,7 @@ __all__ = [
     "BrokenRuleBody",
     "CallerBody",
     "CertificateHealthBody",
+    "ChainLinkBody",
     "ChangeOptions",
     "ChangeRefused",
     "ChangeReportBody",
