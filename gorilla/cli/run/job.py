@@ -170,7 +170,8 @@ class LockedJob:
             self._relay.close()
 
     def say(self, sentence: str) -> None:
-        self._cli.out.say(f"{PROGRAM}: {sentence}.", "bad")
+        full_stop = "" if sentence.endswith("?") else "."
+        self._cli.out.say(f"{PROGRAM}: {sentence}{full_stop}", "bad")
 
     def acquire(self, outages: "OutageMessages | None" = None) -> AcquiredLock:
         """Wait for the lock; with ``outages``, only one start of the job prints about an outage.
