@@ -34,6 +34,7 @@ def test_abandoned_scratch_directories_are_removed_but_not_those_in_use(tmp_path
     left, young = tmp_path / f"{DIRECTORY_PREFIX}left", tmp_path / f"{DIRECTORY_PREFIX}young"
     for directory in (left, young, tmp_path / "other"):
         directory.mkdir()
+    os.utime(young, (time.time(), time.time()))  # the file system may have another clock
     os.utime(left, (1, 1))
     os.utime(tmp_path / "other", (1, 1))
 
