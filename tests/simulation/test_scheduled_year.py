@@ -31,7 +31,7 @@ def _few_time_marks(monkeypatch):
 @pytest.mark.parametrize("seed", [1, *map(long, range(2, YEARS + 1))])
 @on_virtual_time
 async def test_every_scheduled_run_in_a_year_succeeds_once_or_is_reported_as_a_problem(seed):
-    days = sized(120, 365)
+    days = sized(95, 365)
     year = Year(seed, days)
 
     await year.play()

@@ -90,6 +90,8 @@ RUNS += ONCE_BROKEN
 # A hold begins in one gap of the history and ends in the next.
 FOUND_A_BUG = [("late_writes", 49)]
 RUNS += FOUND_A_BUG
+# These take seconds, so only a long run plays their second half.
+COSTLY_PROFILES = {"late_writes", "limits", "lying", "queueing_churn", "recording", "watching"}
 
 
 def is_short(profile: str, seed: int) -> bool:
@@ -125,9 +127,15 @@ def test_every_simulation_profile_is_run_with_three_or_five_nodes():
     [run if is_short(*run) else long(*run) for run in RUNS],
 )
 def test_a_simulated_run_violates_no_invariant(profile: str, seed: int):
-    outcome = World(PROFILES[profile], seed).run()
+    settings = PROFILES[profile]
+    if profile in COSTLY_PROFILES and (profile, seed) not in FOUND_A_BUG:
+        settings = replace(settings, duration_s=settings.duration_s / sized(2, 1))
+
+    outcome = World(settings, seed).run()
 
     replay = f"python -m tests.support.sim --profile {profile} --seed {seed}"
+    if settings != PROFILES[profile]:
+        replay += f"  # but this run's faults ended after {settings.duration_s} s"
     assert not outcome.violations, [replay, *map(str, outcome.violations)]
     assert outcome.counts["operation: acquire granted"] > 0
     assert outcome.counts["leaderships"] > 0

@@ -1,6 +1,7 @@
 """The declared dependencies match the packages that the code imports."""
 
 import ast
+import functools
 import re
 import sys
 import tomllib
@@ -42,6 +43,7 @@ def packages(*extras: str) -> set[str]:
     return {canonical(re.split(r"[\[<>=~!; ]", line)[0]) for line in lines}
 
 
+@functools.cache
 def needed_by(*tops: str) -> set[str]:
     whose = packages_distributions()
     return {canonical(name) for module in imported(*tops) for name in whose[module]}

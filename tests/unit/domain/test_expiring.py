@@ -20,7 +20,7 @@ from tests.support.domain.queue_model import Model, summarize_outcome
 from tests.support.domain.queue_state import BOUNDS
 from tests.support.selection import sized
 
-EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(40, 200)))
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(20, 200)))
 MANY = 10 * ENTRY_EXPIRIES_MAX
 
 

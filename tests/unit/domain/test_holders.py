@@ -21,7 +21,7 @@ from tests.support.domain.queue_replicas import Replicas
 from tests.support.domain.queue_state import BOUNDS
 from tests.support.selection import sized
 
-RUNS, ENTRIES = sized(12, 60), 50
+RUNS, ENTRIES = sized(6, 60), 50
 IDENTITY = "shop"
 
 

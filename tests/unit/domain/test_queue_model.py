@@ -21,7 +21,7 @@ from tests.support.domain.queue_commands import Draw, FleetDraw
 from tests.support.domain.queue_replicas import Replicas
 from tests.support.selection import sized
 
-EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(40, 200)))
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(25, 200)))
 ENTRIES = 50
 
 

@@ -16,7 +16,7 @@ def test_a_short_fuzzing_run_of_the_unauthenticated_inputs_finds_no_failure():
         "-m",
         "tests.support.fuzz",
         "--inputs",
-        sized("500", "5000"),
+        sized("200", "5000"),
         "--seed",
         "1",
     ]

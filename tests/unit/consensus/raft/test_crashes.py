@@ -12,6 +12,7 @@ from gorilla.consensus.snapshots.store import SnapshotFailedError
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import EngineCluster
 from tests.support.consensus.journals import Killed, kill_at
+from tests.support.selection import sized
 
 LOCKS = 14
 
@@ -68,7 +69,8 @@ def count_crash_points():
 @pytest.mark.parametrize("power", [False, True])
 def test_node_killed_at_any_moment_keeps_every_acknowledged_grant(power):
     # H2, H3, H4, H7, H8, H9, H21
-    for moment in range(count_crash_points()):
+    step = 1 if power else sized(3, 1)
+    for moment in range(0, count_crash_points(), step):
         cluster, node = small_node()
         term = node.journal.getCurrentTerm()
         kill_at(node.disk, moment)

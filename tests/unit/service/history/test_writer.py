@@ -17,7 +17,7 @@ from gorilla.service.history.writer import (
     FLUSH_TIMEOUT_S,
     HistoryWriter,
 )
-from tests.support.selection import examples
+from tests.support.selection import sized
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_cases import CASES
 from tests.support.service.history_events import WALL_MS, EventMaker, HistoryNode
@@ -750,7 +750,7 @@ def numbers_of(runs: Sequence[tuple[int, int]]) -> list[int]:
     return [number for first, last in runs for number in range(first, last + 1)]
 
 
-@settings(max_examples=examples(300))
+@settings(max_examples=sized(25, 300))
 @given(st.lists(ACTIONS, min_size=10, max_size=60))
 def test_two_interleaved_writers_produce_the_same_rows_as_one(actions: Actions) -> None:
     async def check() -> None:
@@ -766,7 +766,7 @@ def test_two_interleaved_writers_produce_the_same_rows_as_one(actions: Actions) 
         runner.run(check())
 
 
-@settings(max_examples=examples(300))
+@settings(max_examples=sized(25, 300))
 @given(st.lists(ACTIONS, min_size=10, max_size=80), st.integers(1, 6))
 def test_every_event_is_written_or_covered_by_a_gap_when_the_event_log_overflows(
     actions: Actions, kept: int
