@@ -271,8 +271,13 @@ def _repeat(out: Output, run_round: Callable[[], object], interval_s: float) -> 
 
 def _warn_of_unread_members(cli: CliState, notifier: "Notifier") -> None:
     from gorilla.cli.jobs.notifier.cluster.survey import survey_cluster
+    from gorilla.client import Unavailable
 
-    survey = survey_cluster(notifier.client.settings, wall_clock_now())
+    try:
+        survey = survey_cluster(notifier.client.settings, wall_clock_now())
+    except Unavailable as error:
+        cli.out.warn(f"this notifier can't read the cluster's findings: {error}")
+        return
     unread = {"the nodes"}
     if survey is not None:
         unread = set(survey.members) - {report.source for report in survey.reports}

@@ -13,8 +13,7 @@ from gorilla.cli.jobs import notify
 from gorilla.cli.jobs.notifier.checks import name_lock
 from gorilla.cli.jobs.notifier.cluster import reporter, survey
 from gorilla.cli.jobs.notifier.destinations import Webhook
-from gorilla.client import Client, Unavailable
-from gorilla.client.settings import ClientSettings
+from gorilla.client import Client
 from tests.support.cli.invoking import gorilla
 from tests.support.cli.webhooks import receiving
 from tests.support.cluster.nodes import Nodes
@@ -141,7 +140,7 @@ def test_a_running_notifier_outlives_a_half_written_ca_file(team, made, monkeypa
     assert [one["event"] for one in team.receiver.take()] == ["findings"]
 
 
-def test_a_survey_never_asks_for_the_password_of_a_key(made, monkeypatch):
+def test_a_survey_never_asks_for_the_password_of_a_key(team, made, monkeypatch):
     cert, key = made.issue("protected")
     key.write_bytes(
         serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
@@ -150,13 +149,17 @@ def test_a_survey_never_asks_for_the_password_of_a_key(made, monkeypatch):
             serialization.BestAvailableEncryption(b"password"),
         )
     )
+    prompts = []
     monkeypatch.setattr("os.isatty", lambda _: True)
-    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", lambda *_: pytest.fail("it prompts"))
-    endpoints = ("https://127.0.0.1:1",)
-    settings = ClientSettings(endpoints=endpoints, cert_file=str(cert), key_file=str(key))
+    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", lambda *_: prompts.append("password"))
+    team.environment |= {"GORILLA_CERT_FILE": str(cert), "GORILLA_KEY_FILE": str(key)}
+    team.run("--test", "--no-cluster-findings")
+    usual_prompts = len(prompts)
 
-    with pytest.raises(Unavailable, match="password"):
-        survey.survey_cluster(settings, datetime.now(UTC))
+    ran = team.run("--test")
+
+    assert (ran.code, len(prompts)) == (ExitCode.OK, 2 * usual_prompts)
+    assert "can't read the cluster's findings" in ran.err
 
 
 def test_an_option_turns_the_findings_off(team):
