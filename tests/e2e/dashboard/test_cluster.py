@@ -9,7 +9,7 @@ from gorilla.client import Client
 from tests.support.cluster.nodes import Nodes
 from tests.support.dashboard.browser import browser_page
 from tests.support.dashboard.cases import ask, check_layout, console_errors, running_page
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.e2e
 
@@ -65,8 +65,13 @@ async def test_cluster_view_shows_the_doctors_findings(tmp_path):
         # What was opened stays open when the page is drawn again.
         await page.until("2 of 3 members are up and 2 are needed", "#well")
         assert await page.evaluate("document.querySelector('#well').open") is True
-        found = (await ask(nodes.url(leader), "GET", "cluster/findings"))["findings"]
-        assert len(rows) == len([one for one in found if one["grade"] != "ok"])
+
+        async def shows_every_finding():  # a warning of slow syncs can come and go
+            found = (await ask(nodes.url(leader), "GET", "cluster/findings"))["findings"]
+            shown = await page.texts("table[aria-label=Findings] tbody tr")
+            return len(shown) == len([one for one in found if one["grade"] != "ok"])
+
+        await eventually(shows_every_finding)
         await check_layout(page, tmp_path, "page-findings")
         assert console_errors(page) == []
 

@@ -202,6 +202,7 @@ def test_previous_secret_can_be_read_from_a_file_and_requires_a_current_secret(t
     assert found.previous_secret == Secret("the secret before this")
 
 
+@pytest.mark.needs("openssl")
 def test_openssl_commands_in_the_manual_produce_a_usable_certificate(tmp_path):
     page = (ROOT / "docs" / "operations" / "tls.md").read_text()
     commands = re.search(r"```sh\n([^\n]*openssl req -x509 -newkey .*?)```", page, re.DOTALL)

@@ -11,6 +11,7 @@ from installer.console import Console, InstallError
 from installer.launchers import write_launchers
 from installer.options import parse_options
 from installer.releases import Releases
+from tests.support import needs
 
 REPORTING_PROGRAM = """\
 import json, os, sys
@@ -87,6 +88,8 @@ def test_rollback_to_a_release_without_its_python_is_refused_with_the_way_back(h
 
 @pytest.fixture
 def command(tmp_path):
+    if sys.platform != "linux":
+        needs.lacks("/proc", "run on Linux")
     programs = tmp_path / "Anna's release/bin"
     programs.mkdir(parents=True)
     (programs / "python").symlink_to(sys.executable)
