@@ -59,14 +59,17 @@ END
     fi
 }
 
+fetch_metrics() {
+    target=$(kubectl "$@" get pod "$name" -o go-template="$TARGET") || return
+    target=$(echo "$target" | tr '[:upper:]' '[:lower:]')
+    kubectl "$@" --request-timeout=5s get --raw "/api/v1/namespaces/$namespace/pods/$target/proxy/metrics"
+}
+
 # Sets `reports` to a line for each pod, followed by its node's metrics if the node responds.
 read_metrics() {
-    reports='' failure='the nodes have no metrics of their links'
+    reports='' failure=''
     while read -r name uid revision state; do
-        target=$(kubectl "$@" get pod "$name" -o go-template="$TARGET" 2>/dev/null </dev/null |
-            tr '[:upper:]' '[:lower:]')
-        path=/api/v1/namespaces/$namespace/pods/${target:-$name}/proxy/metrics
-        if ! metrics=$(kubectl "$@" --request-timeout=5s get --raw "$path" 2>&1 </dev/null); then
+        if ! metrics=$(fetch_metrics "$@" 2>&1 </dev/null); then
             failure=$metrics
             metrics=''
         fi
@@ -102,20 +105,26 @@ find_dispensable() {
         END { for (i = n; i; i--) if (outdated[i] && is_dispensable(i)) { print id[i]; exit } }'
 }
 
+# Only Kubernetes' own refusal counts. Any other failure may mean that the nodes are down.
+lacks_permission() {
+    case $reports in *gorilla_raft_peers_connected*) return 1 ;; esac
+    case $failure in *Forbidden*'cannot get resource'*) return 0 ;; esac
+    return 1
+}
+
 # Sets `next` and `next_uid` to a pod that the majority does not need, or else `obstacle`.
 check_links() {
     read_metrics "$@"
-    case $reports in *gorilla_raft_peers_connected*) can_check=yes ;; esac
-    if [ "$can_check" = yes ]; then
-        dispensable=$(find_dispensable)
-        [ -n "$dispensable" ] ||
-            obstacle="the pods other than $next are not all linked to each other, or don't respond"
+    dispensable=$(find_dispensable)
+    if [ -n "$dispensable" ]; then
         next=${dispensable% *} next_uid=${dispensable#* }
-    elif [ -z "$can_check" ]; then
+    elif ! lacks_permission; then
+        obstacle="the pods other than $next are not all linked to each other"
+        obstacle="$obstacle${failure:+, or the API server does not reach them: $failure}"
+    elif [ -z "$has_warned" ]; then
         echo "update: going on without checking that the nodes are linked to each other. That needs" \
-            "the permission to get pods and pods/proxy, and a route from the API server to the pods:" \
-            "$failure" >&2
-        can_check=no
+            "the permission to get pods and pods/proxy: $failure" >&2
+        has_warned=yes
     fi
 }
 
@@ -136,7 +145,7 @@ END
     esac
 }
 
-since=$(date +%s) told='' can_check=''
+since=$(date +%s) told='' has_warned=''
 while :; do
     look "$@"
     if [ -z "$obstacle" ] && [ -z "$next" ]; then

@@ -18,6 +18,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 STEP_S_MAX = 120
 PODS = ["gorilla-0", "gorilla-1", "gorilla-2"]
+PERMISSIONS = {"list": "pods", "get": "statefulsets", "create": "pods/eviction"}
+"""The least that update.sh needs. It then checks no links, which these pods don't have."""
 
 
 class Installation:
@@ -28,6 +30,9 @@ class Installation:
         self.directory = Path(shutil.copytree(STATEFULSET.parent, directory / "kubernetes"))
         self.edit("minReadySeconds: 10", "minReadySeconds: 1")
         plane.kubectl("create", "namespace", self._namespace)
+        for verb, resource in PERMISSIONS.items():
+            self.kubectl("create", "role", verb, f"--verb={verb}", f"--resource={resource}")
+            self.kubectl("create", "rolebinding", verb, f"--role={verb}", "--user=updater")
         self.machines = FakeKubelets(plane, self._namespace)
 
     def kubectl(self, *arguments: str) -> str:
@@ -47,7 +52,7 @@ class Installation:
 
     def update(self, wait_s: int = STEP_S_MAX) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [self.directory / "update.sh", "-n", self._namespace],
+            [self.directory / "update.sh", "-n", self._namespace, "--as=updater"],
             env=self._plane.environment | {"WAIT_S": str(wait_s)},
             capture_output=True,
             text=True,

@@ -108,7 +108,7 @@ def control_plane(directory: Path) -> Iterator[ControlPlane]:
     authority = Certificates(directory)
     cert, key = authority.issue("api")
     plane = ControlPlane(directory, port, authority.ca)
-    (directory / "tokens").write_text(f"{plane.token},test,test\n")
+    (directory / "tokens").write_text(f"{plane.token},test,test,system:masters\n")
     with (
         running(
             directory, "etcd", f"--listen-client-urls={store}", f"--advertise-client-urls={store}",
@@ -118,6 +118,7 @@ def control_plane(directory: Path) -> Iterator[ControlPlane]:
         running(
             directory, "kube-apiserver", f"--etcd-servers={store}", f"--secure-port={port}",
             "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
+            "--authorization-mode=RBAC",
             "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24",
             f"--tls-cert-file={cert}", f"--tls-private-key-file={key}", "--token-auth-file=tokens",
             f"--service-account-key-file={cert}", f"--service-account-signing-key-file={key}",

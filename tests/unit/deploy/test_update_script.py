@@ -15,9 +15,10 @@ KUBECTL = """#!/bin/sh
 case $* in
 *"get pods"*) cat pods ;;
 *"get statefulset"*) cat set ;;
+*"get pod "*) [ ! -e pod_error ] || { cat pod_error >&2; exit 1; }; echo "$5" ;;
 */proxy/metrics)
     pod=${6%/proxy/metrics}
-    cat "${pod##*/}" 2>/dev/null || { echo Forbidden >&2; exit 1; } ;;
+    cat "${pod##*/}" 2>/dev/null || { cat proxy_error >&2; exit 1; } ;;
 *eviction*)
     [ ! -e refusal ] || { cat refusal; exit 1; }
     pod=$(sed -n 's/.*"name": "\\([^"]*\\)".*/\\1/p')
@@ -25,6 +26,7 @@ case $* in
     sed "s/^$pod .*/$pod uid new $(cat replacement)/" pods >changed && mv changed pods ;;
 esac
 """
+FORBIDDEN = 'Error from server (Forbidden): User "ci" cannot get resource "pods/proxy"'
 OLD = ("old ready",) * 3
 STATEFULSET = "locks 3 3 2 2 new"
 """Namespace, replicas, available replicas, generation, observed generation, wanted revision."""
@@ -34,6 +36,7 @@ def update(directory, pods=OLD, **files):
     """Return the script's exit code, the numbers of the evicted pods, and its output."""
     listed = "".join(f"gorilla-{number} uid {state}\n" for number, state in enumerate(pods))
     usual = {"set": STATEFULSET, "replacement": "ready", "evicted": "", "kubectl": KUBECTL}
+    usual["proxy_error"] = FORBIDDEN
     for name, text in (usual | files | {"pods": listed}).items():
         (directory / name).write_text(text)
     (directory / "kubectl").chmod(0o755)
@@ -99,8 +102,29 @@ def test_a_pod_is_evicted_only_while_the_others_are_linked_to_each_other(tmp_pat
     assert "without checking" not in output
 
 
-def test_without_the_permission_to_check_links_the_update_says_so_once_and_goes_on(tmp_path):
-    code, evicted, output = update(tmp_path)
+@pytest.mark.parametrize(
+    "error",
+    [
+        "Error from server (ServiceUnavailable): error trying to reach service: i/o timeout",
+        "Error from server (Forbidden): RBAC: access denied",  # from a mesh, not from Kubernetes
+    ],
+)
+def test_no_pod_is_evicted_while_no_node_can_be_reached(tmp_path, error):
+    code, evicted, output = update(tmp_path, proxy_error=error)
+
+    assert (code, evicted) == (1, [])
+    assert error in output
+
+
+def test_a_single_node_is_replaced_although_it_cannot_be_reached(tmp_path):
+    found = update(tmp_path, ["old"], set="locks 1 1 2 2 new", proxy_error="refused")
+
+    assert found[:2] == (0, [0])
+
+
+@pytest.mark.parametrize("errors", [{}, {"pod_error": FORBIDDEN, "proxy_error": "BadRequest"}])
+def test_without_the_permission_to_check_links_the_update_says_so_and_goes_on(tmp_path, errors):
+    code, evicted, output = update(tmp_path, **errors)
 
     assert (code, evicted) == (0, [2, 1, 0])
     assert output.count("without checking") == output.count("Forbidden") == 1
