@@ -7,7 +7,7 @@
 The translation works on tokens, with one table for identifiers and another for docstrings and
 messages. An awaited call becomes a plain call, or is wrapped in ``run_now`` if both clients share
 the coroutine. Code that differs in more than this is written by hand for each client, in
-``bases.py``, ``events.py`` and ``keeper.py``.
+``bases.py`` and ``keeper.py``, or only for asyncio, in ``_watches.py``.
 """
 
 import io
@@ -42,7 +42,7 @@ NAMES: Final = {
 """Identifiers that differ in the blocking client. All others only lose the word ``Async``."""
 
 IMPORTS: Final = {
-    "from gorilla.client._async.events import": "from gorilla.client.core.events import",
+    "from gorilla.client._async._watches import": "from gorilla.client.core.events import",
     "import AsyncExitBase, CancellingHold, TaskLockBase, check_decorated\n": (
         "import ExitBase, check_decorated\nfrom gorilla.client.core.lock import LockBase\n"
     ),

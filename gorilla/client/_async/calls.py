@@ -509,7 +509,7 @@ class AsyncPlainCalls:
                 updated either way.
 
         """
-        from gorilla.client._async.events import AsyncEventWatch
+        from gorilla.client._async._watches import AsyncEventWatch
 
         return AsyncEvents(
             AsyncEventWatch(self._requester, prefix, owner, types, after, positions=positions)

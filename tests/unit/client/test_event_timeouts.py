@@ -6,8 +6,8 @@ import random
 
 import pytest
 
+from gorilla.client._async._watches import AsyncEventWatch
 from gorilla.client._async.calls import AsyncEvents
-from gorilla.client._async.events import AsyncEventWatch
 from gorilla.client.core.events import EVENT_STREAM_MEDIA_TYPE
 from gorilla.client.core.ports import OpenedStream
 from gorilla.client.core.retry import EndpointSelector, Requester
