@@ -352,8 +352,10 @@ class JobLockAcquirer:
 
     def _pause_campaign_or_raise(self, error: RequestRefused) -> None:
         """Apply the rule of a candidate's wait to its other requests, as for a new session."""
+        if not self._options.is_election:
+            raise error
         requester = self._client._requester  # noqa: SLF001  not for programs
-        if not (self._options.is_election and campaign_continues_after(requester, error)):
+        if not campaign_continues_after(requester, error):
             raise error
         requester.endpoints.note_outage(now_s(), str(error))
         if self._aborted.wait(OUTAGE_BACKOFF_S_MAX):
