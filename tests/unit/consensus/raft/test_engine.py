@@ -155,6 +155,6 @@ async def test_exception_while_applying_stops_the_node_at_that_entry():  # H18, 
         driver._run()
     driver.received("b", append_message(node))
 
-    assert [str(error) for error in failures] == ["a callback of ours that fails"]
-    assert len(seen) == 1
+    assert [str(error.__cause__) for error in failures] == ["a callback of ours that fails"]
+    assert seen == [failures[0].index]
     assert not driver.submit_batch(2, b"anything")
