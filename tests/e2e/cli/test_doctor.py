@@ -15,7 +15,8 @@ from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_balancer, running_nodes
-from tests.support.network.tls import TlsBalancer, make_certificate
+from tests.support.network.tls import TlsBalancer
+from tests.support.security.certificates import Certificates
 from tests.support.storage.postgres import FAST, reachable_directory
 from tests.support.waiting import DEADLINE_S, until
 
@@ -170,12 +171,13 @@ def test_doctor_detects_a_load_balancer_and_verifies_that_it_does_not_cut_off_wa
 
 
 def test_doctor_reports_an_expiring_certificate_and_a_balancer_that_cuts_off_waits(nodes, tmp_path):
-    certificate = make_certificate(tmp_path, "server", 3)
-    own = make_certificate(tmp_path, "client", 20)
+    made = Certificates(tmp_path)
+    certificate, _ = made.issue_expiring("server", days_left=3)
+    own, own_key = made.issue_expiring("client", days_left=20)
     with TlsBalancer(nodes, certificate) as balancer:
         told = doctor(
-            balancer.url, "--wait", "2", "--ca-file", str(certificate),
-            "--cert-file", str(own), "--key-file", str(own.with_suffix(".key")),
+            balancer.url, "--wait", "2", "--ca-file", str(made.ca),
+            "--cert-file", str(own), "--key-file", str(own_key),
         )  # fmt: skip
         stranger = doctor(balancer.url)
 
@@ -189,7 +191,7 @@ def test_doctor_reports_an_expiring_certificate_and_a_balancer_that_cuts_off_wai
     assert "A wait of 2 s was cut off after 1" in cut["text"]
     # No trusted CA signed it: no request is sent, and the reason is reported.
     assert stranger.ran.code == 69
-    assert "self-signed certificate" in stranger.of("tls", "bad")[0]["text"]
+    assert "unable to get local issuer" in stranger.of("tls", "bad")[0]["text"]
 
 
 def test_each_dead_endpoint_is_reported_and_the_verdict_is_unreachable():

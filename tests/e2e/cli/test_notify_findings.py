@@ -28,10 +28,6 @@ EXPIRING = "needs attention: n2 (tls)"
 MAY_LOCK = [{"may": ["lock"], "prefixes": ["db/"]}]
 
 
-def issue_expiring(made, name):
-    return made.issue(name, days=825, begins=datetime.now(UTC) - timedelta(days=805))
-
-
 @pytest.fixture(scope="module")
 def made(tmp_path_factory):
     return Certificates(tmp_path_factory.mktemp("tls"))
@@ -43,7 +39,7 @@ def nodes(tmp_path_factory, made):
     directory = tmp_path_factory.mktemp("nodes")
     with contextlib.closing(Nodes(directory, GORILLA_ACCESS_MODE="enforce")) as nodes:
         for name in nodes.names:
-            cert, key = issue_expiring(made, name) if name == "n2" else made.issue(name, days=2)
+            cert, key = made.issue_expiring(name, 20) if name == "n2" else made.issue(name, days=2)
             nodes.own[name] = {"GORILLA_TLS_CERT_FILE": str(cert), "GORILLA_TLS_KEY_FILE": str(key)}
             nodes.tls[name] = ssl.create_default_context(cafile=str(made.ca))
         nodes.start()
@@ -231,7 +227,7 @@ def test_one_node_without_a_database_is_quiet_and_gets_no_checkpoint(unconnected
 
 
 def test_the_certificates_of_a_balancer_and_of_the_notifier_count_too(unconnected, sole_node, made):
-    cert, key = issue_expiring(made, "balancer")
+    cert, key = made.issue_expiring("balancer", 20)
     files = {"GORILLA_CERT_FILE": str(cert), "GORILLA_KEY_FILE": str(key)}
     key.chmod(0o600)
     with TlsBalancer(sole_node, cert, answer_s=60) as balancer:

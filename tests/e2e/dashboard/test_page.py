@@ -162,7 +162,7 @@ async def test_leader_and_follower_pages_report_a_failing_history_database(tmp_p
 
 async def test_page_warns_of_an_expiring_or_unusable_certificate(tmp_path):
     made = Certificates(tmp_path / "tls")
-    cert, key = made.issue("n1", days=10)
+    cert, key = made.issue_expiring("n1", days_left=10)
     files = {"GORILLA_TLS_CERT_FILE": str(cert), "GORILLA_TLS_KEY_FILE": str(key)}
     with contextlib.closing(Nodes(tmp_path, 1, **files)) as nodes:
         nodes.start()

@@ -1,6 +1,6 @@
 """Certificate files issued by a private certificate authority."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from gorilla.tls.authority import CertificateAuthority
@@ -27,3 +27,8 @@ class Certificates:
         for path, content in zip(files, (certificate, key), strict=True):
             path.write_bytes(content)
         return files
+
+    def issue_expiring(self, name: str, days_left: int) -> tuple[Path, Path]:
+        """Issue an old certificate, because an expiry counts only late in the lifetime."""
+        begins = datetime.now(UTC) - timedelta(days=825 - days_left)
+        return self.issue(name, days=825, begins=begins)
