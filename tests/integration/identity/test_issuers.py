@@ -455,6 +455,7 @@ async def test_an_rsa_key_without_alg_verifies_every_rsa_algorithm_and_a_key_wit
     async with running_issuer() as issuer:
         issuer.keys = [SigningKey("any", name="one"), SigningKey("one")]
         del issuer.keys[0].public["alg"]
+        began_s = int(time.time())
         issuers = trusting(issuer)
 
         for algorithm in ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"):
@@ -462,4 +463,5 @@ async def test_an_rsa_key_without_alg_verifies_every_rsa_algorithm_and_a_key_wit
             key.algorithm = algorithm
             assert (await issuers.verify(issuer.token(key))).identity.startswith("ci:")
         key.id = "one"
-        assert "has no key" in await refused(issuers, issuer.token(key))
+        # A token that is newer than the keys would be told to wait for their next reading.
+        assert "has no key" in await refused(issuers, issuer.token(key, iat=began_s))
