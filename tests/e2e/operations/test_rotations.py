@@ -25,8 +25,6 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.e2e
 
 CERTIFICATE_LOADED_MESSAGE = "is in use; it ends on"
-FILE_WATCHERS = 2
-"""A node watches its certificate files twice: for clients, and for peers."""
 
 
 class Operator:
@@ -61,8 +59,7 @@ class Operator:
     async def replacing(self) -> AsyncIterator[None]:
         """Wait until every node uses the certificate files that are changed meanwhile."""
         wanted = {
-            name: self.machines.log(name).count(CERTIFICATE_LOADED_MESSAGE) + FILE_WATCHERS
-            for name in HOSTS
+            name: self.machines.log(name).count(CERTIFICATE_LOADED_MESSAGE) + 1 for name in HOSTS
         }
         yield
         await asyncio.to_thread(

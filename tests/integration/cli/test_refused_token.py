@@ -10,12 +10,12 @@ from click.testing import CliRunner
 
 from gorilla.api.access.slowdown import DELAY_S_MAX
 from gorilla.cli.cluster import doctor as examination, probe
-from gorilla.cli.cluster.checks import check_tokens
+from gorilla.cli.cluster.checks import check_own_token, check_tokens
 from gorilla.cli.cluster.doctor import doctor
 from gorilla.cli.failures import ExitCode
 from gorilla.cli.invocation import CliState
 from gorilla.domain.access import Right
-from gorilla.wire.access import TokenBody
+from gorilla.wire.access import CallerBody, TokenBody
 from tests.support.api.access import grant, guarded_api
 from tests.support.cli.doctor_cases import WALL_S, evidence
 from tests.support.cli.invoking import clean
@@ -73,7 +73,7 @@ async def test_doctor_warns_of_tokens_that_expire_soon():
         return [(one["about"], one["grade"]) for one in findings if "expires in" in one["text"]]
 
     assert ending(of_operator) == [("old", "warning")]
-    assert ending(of_job) == [("short", "warning")]
+    assert ending(of_job) == [("short", "note")]  # its whole lifetime is left
 
 
 @pytest.mark.parametrize(
@@ -90,6 +90,12 @@ def test_doctor_warns_of_a_token_with_under_a_week_and_under_a_quarter_of_its_tt
     seen = msgspec.structs.replace(evidence(), tokens=(token,))
 
     assert [one.grade for one in check_tokens(seen)] == grades
+
+
+def test_doctor_warns_of_its_own_token_in_the_last_quarter_of_its_ttl():
+    own = CallerBody(mode="enforce", identity="ci", grants=(), expires_in=86_400, ttl=5 * 86_400)
+
+    assert [one.grade for one in check_own_token(own)] == ["warning"]
 
 
 def test_probe_timeouts_exceed_the_delay_of_an_authentication_refusal():
