@@ -42,6 +42,7 @@ from gorilla.cli.terminal.tables import (
 from gorilla.cli.terminal.times import format_api_timestamp, parse_timestamp, wall_clock_now
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
+from gorilla.diagnosis.problems import is_up
 from gorilla.text.quantities import format_count, format_duration
 from gorilla.wire.bodies import ConcernBody, HeldLockBody, LockStateBody, QueueBody, WireBody
 from gorilla.wire.cluster import ClusterBody
@@ -314,9 +315,6 @@ _PAGE_OVERHEAD_LINES: Final = 2 + _SECTION_HEADER_LINES * SECTION_COUNT + 1
 """Number of lines on a page that are not table rows: the header, the standard sections' titles and
 the cursor's line."""
 
-_HEARD_S_MAX: Final = 2
-"""A member that has been silent for longer is not counted; a frozen process stays connected."""
-
 _REASON_COLUMN: Final = Column("REASON", flexible=True)
 _NAME_COLUMNS: Final = (Column("RESOURCE", flexible=True), Column("OWNER", flexible=True))
 
@@ -367,10 +365,7 @@ def _describe_unknown_concerns(content: TopPageData) -> str:
 
 def _render_header(content: TopPageData, width: int | None) -> list[str]:
     cluster = content.cluster
-    connected = sum(
-        member.name == cluster.node or (member.connected and (member.heard or 0) <= _HEARD_S_MAX)
-        for member in cluster.members
-    )
+    connected = sum(member.name == cluster.node or is_up(member) for member in cluster.members)
     lagging = "".join(f", {member.name} lagging" for member in cluster.members if member.lagging)
     leader = "no leader" if cluster.leader is None else f"leader {cluster.leader.name}"
     first = (
